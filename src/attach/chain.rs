@@ -19,13 +19,6 @@ pub(super) async fn check(config: &Config, primary: &Cluster, report: &mut Check
             return report.warning("chain", primary.fatal("read the streams of", &failure), None);
         }
     };
-    if let Some(standby) = config.standby.as_ref().filter(|_| !hops.is_empty())
-        // The checks of the standby report if it cannot be read.
-        && let Ok(header) = standby.open().cluster().find_reachable_endpoint().await
-        && let Err(cycle) = hops.iter().try_for_each(|hop| hop.check_no_cycle(header.cluster))
-    {
-        return report.error("chain", cycle, None);
-    }
     let Some(hop) = hops.into_iter().find(FirstHop::withholds_leases) else {
         return;
     };

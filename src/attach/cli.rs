@@ -105,7 +105,7 @@ pub fn attach(args: Attach, connections: &mut Connections) -> Result<Exit, Fatal
             hint = "start `etcd-syncer run`"
         ]);
     };
-    let options = AttachOptions { config, peers, checks_archive: true };
+    let options = AttachOptions { config, peers, is_rejoin: false };
     let flags = args.flags;
     let runtime = etcd_syncer_command::runtime()?;
     let mut show = check_printer(&flags);
@@ -160,7 +160,7 @@ pub async fn for_rejoin(
         return Ok(());
     };
     peers.learner_urls = peers.learner_urls.iter().chain(other_urls).unique().cloned().collect();
-    let options = AttachOptions { config, peers, checks_archive: false };
+    let options = AttachOptions { config, peers, is_rejoin: true };
     let flags = ChangeFlags { dry_run, yes: true, json: false };
     let mut show = |check: &Check| {
         if check.is_error() || !dry_run && !matches!(check.outcome, CheckOutcome::Ok) {

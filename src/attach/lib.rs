@@ -23,16 +23,15 @@ pub mod cli;
 mod data_dir;
 mod detach;
 mod extend_learner;
-mod fencing;
 mod learner_checks;
 mod learner_use;
 mod platform;
 mod platform_markers;
 mod primary;
 mod reachability;
+mod safety;
 mod sites;
 mod standby;
-mod v2_api;
 mod watch_source;
 
 use add_learner::Added;
@@ -55,8 +54,9 @@ struct AttachOptions {
     /// The configuration of `run`.
     config: Config,
     peers: RaftSettings,
-    /// False in a rejoin, which must give the primary a standby even while the archive is down.
-    checks_archive: bool,
+    /// A rejoin has made the safety checks already, and must give the primary a standby even while
+    /// the archive is down.
+    is_rejoin: bool,
 }
 
 struct Preflight {
@@ -94,7 +94,6 @@ impl AttachOptions {
             if let Some(connection) = &connection {
                 platform::check(&connection.cluster, &primary.members, &mut report).await;
                 chain::check(config, &connection.cluster, &mut report).await;
-                v2_api::check(&connection.cluster, &mut report).await;
             }
             // Reachability is tested only if the learner has not been added yet.
             if primary.learner_id.is_none() {
@@ -104,14 +103,15 @@ impl AttachOptions {
                 listener = report.passed(checked).flatten();
             }
         }
-        fencing::check_learner(config, &mut report);
-        if connection.is_some() {
-            fencing::check_auth_kept(config, &mut report).await;
-        }
+        let safety = if connection.is_some() && !self.is_rejoin {
+            safety::check(config, &mut report).await
+        } else {
+            safety::Remainder::default()
+        };
         let used_bytes = connection.as_ref().map(|connection| connection.used_bytes);
         data_dir::check(config, used_bytes, &mut report);
         let cluster = connection.as_ref().map(|connection| &connection.cluster);
-        if self.checks_archive {
+        if !self.is_rejoin {
             archive::check(config, cluster, &mut report).await;
             let urls = match &extension {
                 Some(extension) => extension.urls.len(),
@@ -120,7 +120,7 @@ impl AttachOptions {
             archive::check_is_shared(config, urls, &mut report);
         }
         if let Some(primary) = &primary {
-            if let Some(standby) = &config.standby {
+            if let Some(standby) = config.standby.as_ref().filter(|_| !safety.has_two_standbys) {
                 let replacement = extension.as_ref().and_then(|change| change.replacement);
                 let is_replaced =
                     replacement.is_some_and(|why| why != Replacement::UpdateMakesVoter);
@@ -132,6 +132,7 @@ impl AttachOptions {
                 connection.check_log(primary, &mut report).await;
             }
         }
+        safety.report_unknown(&mut report);
         Preflight { checks: report.into_checks(), extension, primary, connection, listener }
     }
 

@@ -6,7 +6,6 @@ mod moves;
 pub(super) mod needed_flags;
 mod ordered_writes;
 mod primary_flags;
-mod protection;
 mod revisions;
 mod users_and_history;
 
@@ -15,7 +14,6 @@ use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_command::old_primary::freeze_alarms::half_frozen_by;
-use etcd_syncer_command::probes::client_certificates;
 use etcd_syncer_command::probes::standby_members::{find_divergence, find_missing};
 use etcd_syncer_command::probes::standby_version::find_unsupported_version;
 use etcd_syncer_config::{ClusterConfig, Config};
@@ -69,7 +67,7 @@ pub(super) async fn check(
             };
         }
     };
-    if !check_endpoints(client, &contact, report).await {
+    if !check_endpoints(client, report).await {
         return;
     }
     report_contents(config, &contact, report);
@@ -77,19 +75,12 @@ pub(super) async fn check(
     if let (Some(learner), Some(index)) = (learner, resume_index(checkpoint)) {
         check_acknowledged(config, primary, learner, index, report);
     }
-    if let Some(primary) = &config.primary
-        && let Err(open) = client_certificates::check(primary, client).await
-    {
-        report.error("auth", open, None);
-    }
     revisions::check(config, &contact, report).await;
     Box::pin(moves::check(config, client, report)).await;
     if let Some(found) = find_unsupported_version(&client.members()).await {
         report.warning("standby", found, None);
     }
-    let checking =
-        users_and_history::check(config, client, primary.cluster, checkpoint.is_none(), report);
-    if let Err(failure) = checking.await {
+    if let Err(failure) = users_and_history::check(config, client, primary.cluster, report).await {
         report.error(
             "standby",
             message!["cannot check the users and other clients: ", failure],
@@ -140,27 +131,13 @@ async fn swapped_reason(config: &Config, standby: ClusterId) -> Option<&'static 
     })
 }
 
-/// Returns true if all reachable standby endpoints belong to one cluster, and have the same data.
-async fn check_endpoints(
-    client: &ClusterConfig,
-    contact: &Contact,
-    report: &mut Checklist<'_>,
-) -> bool {
+/// Returns true if all reachable standby endpoints have the same data.
+async fn check_endpoints(client: &ClusterConfig, report: &mut Checklist<'_>) -> bool {
     if let Err(failure) = client.cluster(Role::STANDBY, client.timeout).check_password().await {
         report.warning("standby", failure.detail(), None);
     }
     let members = client.members();
     let clusters = members.clusters(RESPONSE_TIMEOUT).await;
-    let other = clusters.iter().find(|(_, cluster)| *cluster != contact.cluster);
-    if let Some((endpoint, cluster)) = other {
-        let found = format!(
-            "--standby-endpoints belong to different clusters: {endpoint} to {cluster}, and \
-             another endpoint to {}",
-            contact.cluster
-        );
-        report.error("standby", found, Some("list the members of one cluster only".into()));
-        return false;
-    }
     if let Some(found) = find_divergence(&members).await {
         report.error("standby", found, None);
         return false;

@@ -11,7 +11,7 @@ use etcd_syncer_source::watch::{self, NOT_SHARED, not_root_warning};
 
 use super::checklist::{Check, Checklist};
 use super::primary::PrimaryMembers;
-use super::{archive, chain, data_dir, standby};
+use super::{archive, chain, data_dir, safety, standby};
 
 /// Runs all checks for a watch source. `show` is called with each result.
 pub(super) async fn preflight(
@@ -51,20 +51,19 @@ async fn check(
     let used_bytes = status.ok().map(|status| status.database_bytes);
     let members = members.unwrap_or_default();
     chain::check(config, cluster, report).await;
-    super::v2_api::check(cluster, report).await;
-    super::fencing::check_watch(config, cluster, report).await;
-    super::fencing::check_auth_kept(config, report).await;
+    let safety = safety::check(config, report).await;
     data_dir::check(config, used_bytes, report);
     if config.archive.is_some() {
         check_snapshot_permission(cluster, report).await;
     }
     archive::check(config, Some(cluster), report).await;
-    if let Some(standby) = &config.standby {
+    if let Some(standby) = config.standby.as_ref().filter(|_| !safety.has_two_standbys) {
         check_learners(&members, report);
         let primary =
             PrimaryMembers { cluster: watched.id, members, learner_id: None, voters: Vec::new() };
         standby::check(config, standby, &primary, None, used_bytes, report).await;
     }
+    safety.report_unknown(report);
     Ok(())
 }
 

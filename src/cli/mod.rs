@@ -68,8 +68,8 @@ enum Command {
     #[command(alias = "sync")]
     Run(Box<run::Args>),
     /// Show the replication status of a running instance or, with --standby-endpoints on the
-    /// command line, of all streams of a standby. Exits with code 0 if they are in sync, unless
-    /// applications use the wrong cluster, or the primary does not continue its archive.
+    /// command line, of all streams of a standby. Exits with code 0 only if they are in sync, and
+    /// there is no warning.
     Status(Box<status::Args>),
     /// Print each setting of `run` and where it comes from, without connecting to a cluster.
     Config(Box<config::Args>),
@@ -272,7 +272,7 @@ fn execute(command: Command, sources: &Sources, reverse: Option<&Parsed>) -> Res
         Command::Check(args) => check::main(*args, connections),
         Command::AllowDeletions(args) => allow_deletions::main(args),
         Command::AdoptKeys(args) => adopt_keys::main(args, connections),
-        Command::Resync(args) => resync::main(args, file, connections),
+        Command::Resync(args) => resync::main(args, sources, connections),
         Command::Archive(args) => archive::list::main(&args),
         Command::ConfirmRetention(args) => archive::confirm_retention::main(&args),
         Command::Restore(args) => {

@@ -12,6 +12,7 @@ use etcd_syncer_base::text::Message;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_command::arguments::value_parsers::{cluster, version};
 use etcd_syncer_command::console::{logging, output};
+use etcd_syncer_command::safety::{CopyPath, Subject, Target};
 use etcd_syncer_config::{ClusterConfig, LogFormat, SnapshotKeyArgs, StandbyArgs, StreamArgs};
 use etcd_syncer_replica::{FILES_REPLAY_LIMIT, ReplayLimit};
 use etcd_syncer_source::files::{self, ReplayFrom, ReplayReport, Tail};
@@ -113,6 +114,8 @@ async fn replay_until_stopped(
     options: files::ReplayOptions,
 ) -> Result<ReplayReport, Fatal> {
     let stop = etcd_syncer_command::console::unix_signals::stop_on_signals(std::future::ready(()))?;
+    let subject = Subject::offline(CopyPath::Replay, Target::Standby(&standby), &options.replica);
+    stop.run_until_cancelled(subject.require()).await.ok_or_else(files::stopped)??;
     let replay = tokio::spawn({
         let stop = stop.clone();
         async move {

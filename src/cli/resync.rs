@@ -4,13 +4,17 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use etcd_syncer_base::command_hints::{ConfigFile, Connections};
+use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
+use etcd_syncer_command::arguments::option_sources::Sources;
 use etcd_syncer_command::console::confirm::confirm;
 use etcd_syncer_command::console::output::print_wrapped;
 use etcd_syncer_command::files::durable_directory::check_durable;
 use etcd_syncer_command::files::partial_file::PartialFile;
-use etcd_syncer_config::{StandbyArgs, StreamName};
+use etcd_syncer_command::safety::{CopyPath, Origin, Subject, Target};
+use etcd_syncer_config::{
+    ClusterConfig, FenceArgs, PrimaryArgs, SourceName, StandbyArgs, StreamArgs, StreamName, TlsArgs,
+};
 use etcd_syncer_net::client::{Cluster, log_if_slow};
 use etcd_syncer_replica::resync::{self, ResyncError};
 
@@ -31,12 +35,12 @@ pub(super) struct Args {
 
 pub(super) fn main(
     args: Args,
-    file: Option<ConfigFile>,
+    sources: &Sources,
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
     let standby = args.standby.check()?;
     *connections = standby.connections(None, &args.stream.name);
-    connections.config = file;
+    connections.config.clone_from(&sources.config_file);
     let stream = &args.stream.name;
     let runtime = etcd_syncer_command::runtime()?;
     let failed = |error: ResyncError| Fatal::new(error.cause(), error);
@@ -46,6 +50,7 @@ pub(super) fn main(
         resync::check(&mut etcd, stream).await
     };
     runtime.block_on(log_if_slow("reading the stream", checking)).map_err(failed)?;
+    runtime.block_on(check_safety(&standby, sources))?;
     check_durable(&args.dir)?;
     if !args.yes {
         let host = standby.connection_flags.host();
@@ -86,6 +91,23 @@ pub(super) fn main(
     );
     print_wrapped(&text)?;
     Ok(Exit::Ok)
+}
+
+/// The primary is known only if the file or the environment describes it.
+async fn check_safety(standby: &ClusterConfig, sources: &Sources) -> Result<(), Fatal> {
+    let options = sources.shared_options::<StreamArgs>()?.check(Some(standby))?;
+    let min_version = sources.shared_options::<TlsArgs>()?.min_version;
+    let primary = sources.shared_options::<PrimaryArgs>()?.check(min_version)?;
+    let mut subject = Subject::offline(CopyPath::Resync, Target::Standby(standby), &options);
+    if primary.is_some() {
+        subject = Subject {
+            origin: Origin::of_kind(sources.shared_options::<SourceName>()?.source),
+            primary: primary.as_ref(),
+            fencing: sources.shared_options::<FenceArgs>()?.fencing(),
+            ..subject
+        };
+    }
+    subject.require().await
 }
 
 /// Saves a snapshot durably, readable only by its owner. Returns the path.

@@ -7,6 +7,7 @@ pub mod files;
 pub mod local_etcd;
 pub mod old_primary;
 pub mod probes;
+pub mod safety;
 pub mod sites;
 pub mod stream;
 

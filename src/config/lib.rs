@@ -405,6 +405,8 @@ impl RunArgs {
         let has_other_source =
             standby.as_ref().is_some_and(|standby| standby.topology().writes_to_primary());
         let primary = self.primary.clone().check(min_version)?.filter(|_| !has_other_source);
+        replica.is_primary_login =
+            primary.as_ref().is_some_and(|it| it.session.has_user() && it.user == replica.user);
         let source = self.check_source(primary.as_ref(), &mut replica.scope)?;
         // A shared stream writes into a cluster that has clients, which may be a promoted one.
         let standby = if replica.scope.is_shared() {

@@ -162,6 +162,11 @@ impl SourceConfig {
         }
     }
 
+    /// True if the source has credentials for a tree whose nodes others must not read.
+    pub fn needs_protected_standby(&self) -> bool {
+        matches!(self, Self::ZooKeeper(settings) if settings.needs_protected_standby())
+    }
+
     /// True if the primary has compactions that the standby can follow.
     pub(super) fn has_compactions(&self) -> bool {
         matches!(self, Self::Raft(_) | Self::Watch(..))

@@ -200,6 +200,7 @@ impl StreamArgs {
             obeys_resync: true,
             user: standby.map_or(super::login::USER, |standby| &standby.user).to_owned(),
             access: standby.map_or(StandbyLogin::NoPassword, |standby| standby.access),
+            is_primary_login: false,
             site: standby.and_then(ClusterConfig::site).map(str::to_owned),
         })
     }

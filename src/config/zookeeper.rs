@@ -109,6 +109,10 @@ pub(super) struct ZooKeeperArgs {
     #[arg(long, env = "ETCD_SYNCER_FULLSYNC_INTERVAL", default_value = "5m", value_parser = period, value_name = "TIME")]
     fullsync_interval: Duration,
 
+    /// Replicate nodes that need a login or a client certificate into an etcd that anyone can read.
+    #[arg(long, env = "ETCD_SYNCER_ZOOKEEPER_PUBLIC")]
+    zookeeper_public: bool,
+
     /// Log the path of each node that is copied or deleted.
     #[arg(long, env = "ETCD_SYNCER_ENABLE_EVENT_LOG")]
     enable_event_log: bool,
@@ -122,6 +126,15 @@ pub struct ZooKeeperSettings {
     /// The interval between full comparisons within one session; zero disables them.
     pub compare_every: Duration,
     pub logs_events: bool,
+    /// The operator accepts that anyone can read the replicated nodes.
+    pub is_public: bool,
+}
+
+impl ZooKeeperSettings {
+    /// True if the stream may read nodes that others must not.
+    pub fn needs_protected_standby(&self) -> bool {
+        self.ensemble.has_credentials() && !self.is_public
+    }
 }
 
 impl ZooKeeperArgs {
@@ -160,6 +173,7 @@ impl ZooKeeperArgs {
             hold_deletions: self.hold_deletions,
             compare_every: self.fullsync_interval,
             logs_events: self.enable_event_log,
+            is_public: self.zookeeper_public,
         })
     }
 }

@@ -1,11 +1,10 @@
 //! Claims the standby for the active instance: reads the checkpoint, lets the source validate it,
-//! and fences earlier writers. IO.
+//! makes the safety checks, and fences earlier writers. IO.
 
 use std::time::Duration;
 
-use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal, Halt, fatal};
-use etcd_syncer_command::probes::client_certificates;
+use etcd_syncer_command::safety::{CopyPath, Finding, Subject, Target};
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::OnNewHistory;
 use etcd_syncer_model::ledger::checkpoint::Holder;
@@ -17,7 +16,6 @@ use etcd_syncer_replica::{
 };
 use etcd_syncer_roles::{Contents, End, Roles};
 use etcd_syncer_source::{Event, Primary, Session, Stop};
-use etcd_syncer_status::FirstHop;
 
 use super::instance::ActiveInstance;
 use super::known_members;
@@ -28,6 +26,7 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 const RESUME_TIMEOUT: Duration = Duration::from_millis(500);
 
 const READ_ROLES_EVERY: Duration = Duration::from_secs(1);
+const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
 impl ActiveInstance {
     /// Claims the standby. A shared stream also takes over the keys that have become its own.
@@ -175,20 +174,9 @@ impl ActiveInstance {
         let standby = claimable.cluster();
         facts.standby.send_replace(Some(standby));
         let timeout = if claimable.is_first() { FIRST_TIMEOUT } else { RESUME_TIMEOUT };
-        self.check_standby_endpoints(standby, timeout).await?;
         self.check_primary_endpoints(primary, timeout).await?;
-        // A standby that gets a certificate is probed only once, because each probe is a rejected
-        // connection in its log.
-        let has_certificate = self.standby.session.tls().is_some_and(|tls| tls.has_certificate());
-        if let Some(client) = &config.primary
-            && (claimable.is_first() || !has_certificate)
-        {
-            client_certificates::check(client, &self.standby).await?;
-        }
-        // The standby of any other stream has no writer that could close a cycle.
-        if claimable.is_first() || config.replica.scope.is_shared() {
-            self.check_no_cycle(standby).await?;
-        }
+        let path = if claimable.is_unstarted() { CopyPath::FirstRun } else { CopyPath::LaterRun };
+        self.context.unless_stopped(self.check_safety(path)).await.ok_or(Stop::Cancelled)??;
         let mut status = facts.replica.clone();
         status.metrics = Some(self.metrics.clone());
         status.addresses = config.status_addresses();
@@ -201,25 +189,26 @@ impl ActiveInstance {
         replica.ok_or(Stop::Cancelled)
     }
 
-    /// A primary without endpoints, or whose login may read only a prefix, cannot be checked.
-    async fn check_no_cycle(&self, standby: ClusterId) -> Result<(), Fatal> {
-        let config = &self.context.config;
-        let Some(primary) = self.context.primary_config() else {
-            return Ok(());
-        };
-        let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
-        let own_stream = config.standby_site().map(|_| config.replica.stream.as_str());
-        let listing = async {
-            primary.find_reachable_endpoint().await?;
-            FirstHop::list(&primary, &config.replica.scope, own_stream).await
-        };
-        match listing.await {
-            Ok(hops) => hops.iter().try_for_each(|hop| hop.check_no_cycle(standby)),
-            Err(failure) if failure.is_permission_denied() => Ok(()),
-            Err(failure) => {
-                tracing::warn!(%failure, "cannot check for streams in the opposite direction");
-                Ok(())
+    /// A new stream waits until every check can be made. A stream that has run before does not,
+    /// because the primary's client URLs may be down while its log still arrives.
+    async fn check_safety(&self, path: CopyPath) -> Result<(), Fatal> {
+        loop {
+            let primary = self.context.primary_config();
+            let subject = Subject {
+                primary: primary.as_ref(),
+                target: Target::Standby(&self.standby),
+                ..Subject::of(path, &self.context.config)
+            };
+            match subject.worst_finding().await {
+                None => return Ok(()),
+                Some(Finding::Unsafe(fatal)) => return Err(fatal),
+                Some(Finding::Unknown(why)) if path == CopyPath::LaterRun => {
+                    tracing::warn!("continuing, although {why}");
+                    return Ok(());
+                }
+                Some(Finding::Unknown(why)) => self.context.cannot_join(&why),
             }
+            tokio::time::sleep(CHECK_AGAIN_AFTER).await;
         }
     }
 
@@ -233,27 +222,6 @@ impl ActiveInstance {
             let scope = options.scope.standby_ranges();
             other_writers.observe(standby.cluster(), &copies, scope).await
         }));
-    }
-
-    /// Checks that every endpoint that responds belongs to the cluster `standby`.
-    async fn check_standby_endpoints(
-        &self,
-        standby: ClusterId,
-        timeout: Duration,
-    ) -> Result<(), Fatal> {
-        let members = self.standby.members();
-        for (endpoint, cluster) in members.clusters(timeout).await {
-            if cluster != standby {
-                return Err(fatal![
-                    Cause::ClusterMismatch,
-                    "--standby-endpoints belong to different clusters: {endpoint} to {cluster}, \
-                     another endpoint to {standby}",
-                    hint = "specify endpoints of one cluster only"
-                ]
-                .with_id("standby-endpoints-of-two-clusters"));
-            }
-        }
-        Ok(())
     }
 
     /// Checks that every endpoint that responds belongs to the cluster that the source follows.

@@ -14,7 +14,9 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tracing::Instrument as _;
 
-use super::checks::{check_application_endpoint, check_clusters, check_members, check_v2_keys};
+use super::checks::{
+    check_application_endpoint, check_clusters, check_members, check_primary, check_v2_keys,
+};
 use super::lease_signals::readers_signal;
 use super::process::return_memory;
 use super::{flush_standby_log, known_members, note_in_sync};
@@ -24,6 +26,11 @@ pub(super) async fn run(context: &Context) -> Infallible {
     let config = &*context.config;
     let control = &*context.control;
     let facts = context.facts();
+    // A separate token, so that a rejected password does not stop requests that need no login.
+    let checked = config.primary.as_ref().map(|primary| ClusterConfig {
+        session: primary.session.as_user(&primary.user),
+        ..primary.clone()
+    });
     let mut tasks = Tasks::default();
     tasks.add("certificates", check_members::refresh_certificates(config, facts));
     tasks.add("v2-keys", check_v2_keys::check(config, facts));
@@ -32,9 +39,15 @@ pub(super) async fn run(context: &Context) -> Infallible {
     tasks.add("return-memory", return_memory::while_idle(facts));
     if let Some(primary) = &config.primary {
         tasks.add("primary-reach", check_clusters::primary_reach(primary, control));
+    }
+    if let Some(primary) = &checked {
         tasks.add("primary-access", check_clusters::primary_access(primary, config, control));
+        if config.standby.is_none() {
+            tasks.add("has-clients", check_primary::has_clients(primary, config, control));
+        }
     }
     if let Some(standby) = &config.standby {
+        tasks.add("may-freeze", check_primary::may_freeze(checked.as_ref(), config, control));
         tasks.add("in-sync", note_in_sync::run(facts, &control.replica));
         tasks.add("readers-signal", readers_signal::publish(standby, context));
         tasks.add("standby-reach", check_clusters::standby_reach(standby, facts));

@@ -143,6 +143,14 @@ impl<S: Standby> Claimable<S> {
         self.contact.guard == Guard::EmptyScope
     }
 
+    /// True if no instance has written the stream yet. A seed, `attach` or `rejoin` may have.
+    pub fn is_unstarted(&self) -> bool {
+        self.contact
+            .checkpoint
+            .as_ref()
+            .is_none_or(|stored| stored.holder.is_none() && stored.batch == 0 && !stored.resync)
+    }
+
     /// Records the learner's member id in the primary.
     #[must_use]
     pub fn of_member(mut self, member: MemberId) -> Self {

@@ -154,6 +154,8 @@ pub struct ReplicaOptions {
     /// The name of etcd-syncer's user in the standby. `access` is how that user authenticates.
     pub user: String,
     pub access: StandbyLogin,
+    /// `user` is also etcd-syncer's login for the primary.
+    pub is_primary_login: bool,
     /// The name of the standby's site, if it has one.
     pub site: Option<String>,
 }

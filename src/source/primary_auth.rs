@@ -17,7 +17,7 @@ use crate::{Context, Stop};
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
 /// How user root logs in, or `None` if auth is disabled. Needs no login.
-pub async fn root_login(primary: &Cluster) -> Result<Option<Login>, Failure> {
+pub(crate) async fn root_login(primary: &Cluster) -> Result<Option<Login>, Failure> {
     let anonymous = primary.with_session(primary.session().without_login());
     if !anonymous.is_auth_enabled().await? {
         return Ok(None);

@@ -18,6 +18,7 @@ use strum::IntoEnumIterator as _;
 use tokio::time::Instant;
 
 use super::facts::board::Board;
+use super::facts::checks::FormerPrimary;
 use super::facts::instance_facts::{Joined, latest};
 use super::facts::learner::LearnerStatus;
 use super::facts::readings::Readings;
@@ -113,6 +114,7 @@ impl Page {
             page.add_source_figures(&readings.source);
         }
         if readings.only_archive().is_some() {
+            page.is_frozen |= readings.checks.former_primary == Some(FormerPrimary::Frozen);
             // Without a standby, a snapshot is not installed.
             page.snapshot.take_if(|snapshot| snapshot.index <= readings.durable);
         }
@@ -125,7 +127,7 @@ impl Page {
                 upstream.describe(),
                 ", so a switchover is refused"
             ];
-            page.source.rows.push(SourceRow::new("chain", text, true));
+            page.source.rows.push(SourceRow::limit("chain", text));
         }
         page.verdict = page.present_verdict(&health, &readings);
         if page.not_in_sync.is_none() && matches!(readings.phase, Phase::Streaming) {

@@ -27,7 +27,7 @@ mod server;
 mod web;
 
 pub use facts::board::Board;
-pub use facts::checks::{Checks, ClusterChecks, Others, Reach, Risk};
+pub use facts::checks::{Checks, ClusterChecks, FormerPrimary, Others, Reach, Risk};
 pub use facts::instance_facts::{InstanceFacts, Joined, Unwritten};
 pub use facts::learner::{DiscardCounts, LearnerStatus};
 pub use facts::poll_primary_flags::poll_log_retention;

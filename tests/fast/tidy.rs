@@ -96,6 +96,7 @@ fn the_kind_of_source_is_named_in_few_places() {
     let mut found: Vec<&str> = sources.iter().map(|source| source.name.as_str()).collect();
     found.sort_unstable();
     let expected = [
+        "command/safety/table",
         "config/source",
         "config/zookeeper",
         "model/ledger/checkpoint/source",

@@ -193,6 +193,9 @@ impl SyncerBuilder {
                 .args(["--listen-peer-url", &listen_url])
                 .args(["--advertise-peer-url", &peer_url]),
         };
+        if self.lacks_primary_endpoints() {
+            command.env("ETCD_SYNCER_FENCE_PRIMARY", "false");
+        }
         command
             .args(["--standby-endpoints", &self.standby_endpoints.join(",")])
             .args(["--stream", &self.stream])
@@ -204,6 +207,15 @@ impl SyncerBuilder {
             .env("ETCD_SYNCER_ORDERED_WRITES", if self.has_peer_port() { "auto" } else { "off" })
             .envs(self.envs.iter().map(|(name, value)| (name, value)));
         Process::spawn("etcd-syncer", command, &self.log_file())
+    }
+
+    /// True for a learner that could not freeze the primary, and so starts only if it need not.
+    fn lacks_primary_endpoints(&self) -> bool {
+        let is_option = |arg: &OsString| arg.as_encoded_bytes().starts_with(b"--primary-endpoints");
+        self.source == Source::Raft
+            && !self.primary_peer_urls.is_empty()
+            && !self.args.iter().any(is_option)
+            && !self.envs.iter().any(|(name, _)| name == "ETCD_SYNCER_PRIMARY_ENDPOINTS")
     }
 
     /// A test covers the client API unless it names the peer port, which would bypass its proxies.

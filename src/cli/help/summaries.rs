@@ -95,8 +95,7 @@ const SUBCOMMANDS: &[Summary] = &[
         command: "status",
         about: "Show the state of the standby and the archive",
         options: &[
-            ("wait", "Wait until the standby is in sync"),
-            ("strict", "Also fail on a warning that needs action"),
+            ("wait", "Wait until it succeeds, at most TIME"),
             ("watch", "Refresh every second"),
             ("verbose", "Add log indexes, checks and events"),
             JSON,

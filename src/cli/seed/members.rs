@@ -69,6 +69,15 @@ impl MemberArgs {
         Members { list: numbered(self.assumed_urls(), site), are_assumed: true }
     }
 
+    /// True if etcd-syncer is to reach the standby without a client certificate. Only a file has
+    /// the `configured` TLS options, because `seed` has no flags for them.
+    pub(super) fn will_admit_anyone(&self, configured: Option<&ClusterConfig>) -> bool {
+        match configured {
+            Some(standby) => !standby.session.tls().is_some_and(|tls| tls.has_certificate()),
+            None => self.standby_endpoints.concat().iter().any(|url| url.starts_with("http://")),
+        }
+    }
+
     /// Has placeholders if there are no client URLs either.
     fn assumed_urls(&self) -> Vec<String> {
         let endpoints = self.standby_endpoints.concat().into_iter();

@@ -17,10 +17,11 @@ use etcd_syncer_command::arguments::initial_cluster::{self, Destination};
 use etcd_syncer_command::arguments::option_sources::Sources;
 use etcd_syncer_command::arguments::value_parsers::cluster;
 use etcd_syncer_command::console::output;
+use etcd_syncer_command::safety::{CopyPath, Origin, Subject, Target};
 use etcd_syncer_command::sites::direction::{Pair, ToSite};
 use etcd_syncer_config::{
-    ArchiveUrl, PrimaryArgs, SnapshotKeyArgs, SourceName, StandbyArgs, StreamArgs, StreamName,
-    TlsArgs,
+    ArchiveUrl, FenceArgs, Fencing, PrimaryArgs, SnapshotKeyArgs, SourceName, StandbyArgs,
+    StreamArgs, StreamName, TlsArgs,
 };
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::log_if_slow;
@@ -64,6 +65,8 @@ pub(super) struct Args {
     tls: TlsArgs,
     #[command(flatten)]
     stream: StreamName,
+    #[command(flatten)]
+    fence: FenceArgs,
 }
 
 struct CheckedRoles {
@@ -110,6 +113,24 @@ fn stream_options(sources: &Sources) -> Result<ReplicaOptions, Fatal> {
          users",
         hint = "skip the seed: `etcd-syncer attach` and `etcd-syncer run` fill an empty standby"
     ])
+}
+
+async fn check_safety(
+    seed: &SeedOptions,
+    mut stream: ReplicaOptions,
+    fencing: Fencing,
+    is_open: bool,
+) -> Result<(), Fatal> {
+    if let Ok(login) = &seed.login {
+        stream.user.clone_from(&login.user);
+        stream.access = login.access;
+    }
+    let mut subject = Subject::offline(CopyPath::Seed, Target::Planned { is_open }, &stream);
+    if let SeedSource::Primary(primary) = &seed.from {
+        let origin = Origin::of_kind(seed.source);
+        subject = Subject { origin, primary: Some(primary), fencing, ..subject };
+    }
+    subject.require().await
 }
 
 pub(super) fn main(
@@ -161,9 +182,11 @@ pub(super) fn main(
         output: args.output,
         overwrite: args.force,
     };
-    let report = runtime.block_on(log_if_slow("copying the primary's database", options.seed()))?;
     // The standby's certificates may not exist yet. The report then says what it assumes.
     let standby = sources.shared_options::<StandbyArgs>()?.check().ok();
+    let is_open = args.members.will_admit_anyone(standby.as_ref().filter(|_| file.is_some()));
+    runtime.block_on(check_safety(&options, stream, args.fence.fencing(), is_open))?;
+    let report = runtime.block_on(log_if_slow("copying the primary's database", options.seed()))?;
     let finding = args.members.find(options.site.as_deref(), standby.as_ref(), report.primary);
     let members = runtime.block_on(finding);
     let mut next =

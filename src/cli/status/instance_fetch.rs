@@ -47,7 +47,7 @@ impl StatusClient {
             })
             .transpose()
             .map_err(|error| Fatal::new(Cause::CannotTell, error))?;
-        Ok(Self { tls, awaits_probe: !args.wait && !args.watch })
+        Ok(Self { tls, awaits_probe: args.wait.is_none() && !args.watch })
     }
 
     /// Like `fetch`, but gives an instance that reports a move the time to notice its end. A status

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use etcd_syncer_base::etcd::url::canonical;
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_command::console::terminal::Screen;
 use etcd_syncer_command::sites::table::site_table;
 use etcd_syncer_replica::OUT_OF_REACH;
@@ -15,6 +15,7 @@ use indicatif::{HumanBytes, HumanCount};
 use itertools::Itertools as _;
 
 use super::headline::{self, time};
+use super::problem::{notes, warnings};
 
 const INDENT: usize = 12;
 /// Events and a source's details are shown only while the labelled rows have fewer lines.
@@ -40,15 +41,15 @@ pub(super) enum Detail {
     Verbose,
 }
 
-/// Formats a status page as text. `notes` are warnings that the command itself has found.
-pub(super) fn of(page: &Page, notes: &[Message], detail: Detail, screen: Screen) -> String {
+/// Formats a status page as text. `own` are warnings that the command itself has found.
+pub(super) fn of(page: &Page, own: &[Message], detail: Detail, screen: Screen) -> String {
     let sync_row = line(screen, "in sync", &sync_state(page, detail, screen));
     let room = LINES_MAX.saturating_sub(sync_row.lines().count());
     let mut lines = vec![headline::of(page, screen)];
     if !page.sites.is_empty() {
         lines.push(format!("\n{}\n", site_table(&page.sites)));
     }
-    lines.extend(details(page, notes, detail, screen, room));
+    lines.extend(details(page, own, detail, screen, room));
     // A problem and its remedy follow the headline. The evidence for good news comes last.
     if page.not_in_sync.is_some() {
         lines.insert(1, sync_row);
@@ -61,7 +62,7 @@ pub(super) fn of(page: &Page, notes: &[Message], detail: Detail, screen: Screen)
 /// The rows and the warnings, and as many optional rows as fit into `room` lines with them.
 fn details(
     page: &Page,
-    notes: &[Message],
+    own: &[Message],
     detail: Detail,
     screen: Screen,
     room: usize,
@@ -80,10 +81,11 @@ fn details(
         let rows = page.source.rows.iter().filter(|row| !row.is_warning).tail(free_lines(&lines));
         lines.extend(rows.map(|row| line(screen, &row.label, &row.text)));
     }
-    lines.extend(notes.iter().chain(&warnings(page)).chain(&unverified(page)).map(|warning| {
+    lines.extend(own.iter().chain(&warnings(page)).map(|warning| {
         let text = screen.wrapped(&warning.with_hint_lines(), INDENT);
         format!("{}     {text}", screen.warning("WARNING"))
     }));
+    lines.extend(notes(page).iter().map(|note| line(screen, "NOTE", note)));
     if detail == Detail::Brief {
         return lines;
     }
@@ -395,90 +397,6 @@ fn event_line(event: &EventPage) -> String {
     };
     let ago = time(event.seconds_ago);
     format!("{ago} ago{times}: {}", event.sentence.cause())
-}
-
-/// The reminders of certificate verification that the operator has disabled.
-fn unverified(page: &Page) -> Vec<Message> {
-    let connections = page.certificates.iter().filter(|connection| !connection.is_verified);
-    let names = connections.map(|connection| &connection.link).filter(|name| *name != "status");
-    names
-        .map(|name| message!["certificate verification is disabled for {name} connections"])
-        .collect()
-}
-
-/// A repair does not move the client that has written, nor return its writes to it.
-pub(super) fn stray_writes(page: &Page) -> Option<Message> {
-    let file = page.stray_writes.unreviewed_file.as_ref()?;
-    let warning = message![
-        "a client has written to the standby, and its writes were undone",
-        hint = "they are saved in {file}: move that client to the primary, then move the file away \
-                (runbook split-brain.md)"
-    ];
-    Some(warning.with_id("stray-writes-undone"))
-}
-
-/// The problems that need an operator, and that the verdict does not report.
-pub(super) fn warnings(page: &Page) -> Vec<Message> {
-    let mut warnings: Vec<Message> = page
-        .source
-        .rows
-        .iter()
-        .filter(|row| row.is_warning)
-        .map(|row| message![row.label, ": ", row.text])
-        .collect();
-    if let Some(promotion) = &page.promotion {
-        warnings.extend_from_slice(&promotion.warnings);
-    }
-    if let Some(endpoint) = &page.application_endpoint {
-        warnings.extend(endpoint.warning.clone());
-    }
-    warnings.extend(stray_writes(page));
-    warnings.extend(page.changed_settings.clone());
-    warnings.extend(page.failover_risks.iter().map(|risk| risk.text.clone()));
-    if let Some(archive) = &page.archive {
-        if archive.problem.as_deref() != page.not_in_sync.as_deref() {
-            warnings.extend(archive.problem.clone());
-        }
-        warnings.extend(archive.warnings().cloned());
-    }
-    let ordered = page.ordered_writes.as_ref();
-    if let Some(why) = ordered.and_then(|ordered| ordered.fallback.as_ref()) {
-        warnings.push(message![
-            "ordered writes fell back to the client API, and will be retried: ",
-            why
-        ]);
-    }
-    if page.needs_ordered_writes {
-        warnings.push(message![
-            "the standby is behind because its transactions must keep their order, and are sent \
-             one at a time without ordered writes",
-            hint = "open the standby's peer port to this instance, or run it nearer to the standby"
-        ]);
-    }
-    for connection in &page.certificates {
-        let alarm = connection.alarm.clone();
-        warnings.extend(alarm.filter(|alarm| !warnings.contains(alarm)));
-    }
-    let Some(users) = &page.standby_users else {
-        return warnings;
-    };
-    for user in &users.not_carried {
-        let name = user.user.in_quotes();
-        warnings.push(message!["user {name} cannot log in to the standby: ", user.why]);
-    }
-    for lost in &users.permissions_not_carried {
-        let role = lost.role.in_quotes();
-        let (key, end) = (&lost.key, &lost.range_end);
-        warnings.push(message![
-            "the permission of role {role} for \"{key}\" to \"{end}\" is not replicated"
-        ]);
-    }
-    warnings.extend(users.ownership_warnings.iter().cloned());
-    if users.our_name_is_taken {
-        let text = "a user of the primary has the name of etcd-syncer's own, and is not replicated";
-        warnings.push(text.into());
-    }
-    warnings
 }
 
 fn count(number: usize) -> String {

@@ -64,12 +64,16 @@ pub(super) struct Args {
     /// Refresh every second, until interrupted.
     #[arg(long, conflicts_with_all = ["json", "wait"])]
     watch: bool,
-    /// Wait until the standby is in sync, and the archive is restorable without an error.
-    #[arg(long)]
-    wait: bool,
-    /// Also exit with code 1, or keep waiting, while there is a warning that needs action.
-    #[arg(long)]
-    strict: bool,
+    /// Wait until the command can exit with code 0. With a time limit, as in --wait=5m, print the
+    /// status and fail after that time.
+    #[arg(
+        long,
+        num_args = 0..=1,
+        require_equals = true,
+        value_parser = etcd_syncer_config::period,
+        value_name = "TIME"
+    )]
+    wait: Option<Option<Duration>>,
     /// Also show the log's indexes and headroom, the last check, and recent events.
     #[arg(long)]
     verbose: bool,
@@ -157,9 +161,10 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
     let runtime = etcd_syncer_command::runtime()?;
     let mut out = io::stdout();
     let mut waiting = wait::Reporter::default();
+    let began = Instant::now();
     loop {
         let rendered = runtime.block_on(render(args, &view, &client));
-        if args.wait
+        if args.wait.is_some_and(|limit| limit.is_none_or(|limit| began.elapsed() < limit))
             && let Some(reason) = reason_to_wait(&rendered)
         {
             if let Some(line) = waiting.line(reason, Instant::now()) {
@@ -190,7 +195,7 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
 /// `None` if nothing is left to wait for, or if waiting cannot help.
 fn reason_to_wait(rendered: &Result<Rendered, Fatal>) -> Option<Message> {
     match rendered {
-        Ok(rendered) if matches!(rendered.exit, Exit::Ok) => rendered.reason.clone(),
+        Ok(rendered) if matches!(rendered.exit, Exit::Ok) => None,
         Ok(rendered) => {
             let of_table = || message!["not all streams are in sync, or one has a problem"];
             Some(rendered.reason.clone().unwrap_or_else(of_table))
@@ -230,6 +235,12 @@ async fn print_roles(mut error: Fatal, args: &Args, sources: &Sources) -> Result
 }
 
 fn view(args: &Args, sources: &Sources) -> Result<View, Fatal> {
+    let mut words = args.files.iter().filter(|file| !file.exists()).filter_map(|it| it.to_str());
+    if let Some(time) = words.find(|word| etcd_syncer_config::period(word).is_ok()) {
+        let error =
+            message!["there is no file {time}", hint = "for a time limit, write --wait={time}"];
+        return Err(Fatal::new(Cause::Usage, error));
+    }
     if !args.files.is_empty() {
         return standbys_of(&args.files).map(View::Files);
     }
@@ -324,20 +335,14 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rende
                 let detail = if args.verbose { Detail::Verbose } else { Detail::Brief };
                 instance_text::of(&page, &warnings, detail, screen)
             };
-            let problem =
-                problem::of(&page, args.strict).or_else(|| warnings.pop().filter(|_| args.strict));
-            let failure = page.not_in_sync.or(problem);
-            let exit = if failure.is_some() { Exit::Negative } else { Exit::Ok };
-            let of_archive = page.archive.and_then(|archive| archive.problem);
-            let of_archive = of_archive.map(|problem| {
-                message!["the standby is in sync, but the archive is not: ", problem]
-            });
-            Ok(Rendered { text, exit, reason: failure.or(of_archive) })
+            let problem = problem::of(&page).or_else(|| warnings.pop());
+            let reason = page.not_in_sync.or(problem);
+            let exit = if reason.is_some() { Exit::Negative } else { Exit::Ok };
+            Ok(Rendered { text, exit, reason })
         }
         View::Standby(standby) => {
             let overview =
-                log_if_slow("reading the streams", standby.overview(client, address, args.strict))
-                    .await?;
+                log_if_slow("reading the streams", standby.overview(client, address)).await?;
             let text = if args.json { pretty(&overview)? } else { overview.table(screen) };
             Ok(Rendered { text, exit: overview.exit(), reason: None })
         }
@@ -352,7 +357,7 @@ async fn render_standbys(
     client: &StatusClient,
 ) -> Result<Rendered, Fatal> {
     let address = &args.address.listen_status;
-    let queries = standbys.iter().map(|standby| standby.overview(client, address, args.strict));
+    let queries = standbys.iter().map(|standby| standby.overview(client, address));
     let overviews = log_if_slow("reading the streams", join_all(queries)).await;
     let mut tables = Vec::new();
     let mut objects = Vec::new();

@@ -63,7 +63,6 @@ impl Standby {
         &self,
         client: &StatusClient,
         address: &str,
-        is_strict: bool,
     ) -> Result<Overview, Fatal> {
         let failed = |failure: Failure| Fatal {
             cause: Cause::CannotTell,
@@ -82,7 +81,7 @@ impl Standby {
                 let lag = revisions_behind(&stored, &primary);
                 let configured = self.expected.iter().find(|stream| stream.name == stored.name);
                 let address = configured.map_or(address, |stream| &stream.status_address);
-                let writer = find_active(client, &stored, address, &standby, is_strict).await;
+                let writer = find_active(client, &stored, address, &standby).await;
                 Stream {
                     lag_unknown: lag.as_ref().err().cloned(),
                     lag_revisions: lag.ok(),
@@ -158,7 +157,6 @@ async fn find_active(
     stream: &StoredStream,
     given: &str,
     standby: &str,
-    is_strict: bool,
 ) -> Result<WriterStatus, Message> {
     if !stream.is_locked {
         return Err("no instance is running".into());
@@ -181,7 +179,7 @@ async fn find_active(
         match page {
             Ok(page) if page.stream != stream.name => {}
             Ok(page) if page.standby_cluster_id.as_deref() == Some(standby) => {
-                return Ok(writer_status(page, address, is_strict));
+                return Ok(writer_status(page, address));
             }
             // An instance reports the standby's id only after it has reached the primary.
             Ok(page)
@@ -189,7 +187,7 @@ async fn find_active(
                     && page.phase != PhaseName::Waiting
                     && stream.status_addresses.contains(&address) =>
             {
-                found = Ok(writer_status(page, address, is_strict));
+                found = Ok(writer_status(page, address));
             }
             Err(error) if address == first && found.is_err() => found = Err(error.message),
             Ok(_) | Err(_) => {}
@@ -198,8 +196,8 @@ async fn find_active(
     found
 }
 
-fn writer_status(page: Page, address: String, is_strict: bool) -> WriterStatus {
-    let problem = super::problem::of(&page, is_strict);
+fn writer_status(page: Page, address: String) -> WriterStatus {
+    let problem = super::problem::of(&page);
     let lag_entries = page.known_lag().map(|lag| lag.entries);
     WriterStatus {
         url: canonical(&page.url),

@@ -1,7 +1,6 @@
 //! The checks of a cluster that several subcommands run, such as `attach`, `check` and the moves.
 
 pub mod application_endpoint;
-pub mod client_certificates;
 pub mod compaction_permission;
 pub mod login_tokens;
 pub mod proxy_leases;

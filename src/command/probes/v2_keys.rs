@@ -1,5 +1,5 @@
 //! Finds out whether clients use the primary's v2 API, whose keys are not replicated, and words the
-//! warning for `attach`, `check`, the status and a move.
+//! finding for the safety checks, `check`, the status and a move.
 
 use std::time::Duration;
 

@@ -83,7 +83,13 @@ async fn connect_as(
         Err(Failure::Refused(_)) if on_rejection == OnRejection::UseCertificate => {}
         login => login?,
     }
-    let header = standby.cluster().find_reachable_endpoint().await?;
+    let header = match standby.cluster().find_reachable_endpoint().await {
+        // The search tries only once, and etcd can deny a request just after a change of users.
+        Err(Failure::NotApplied(_)) if client.session.may_be_denied_wrongly() => {
+            standby.cluster().read_header().await?
+        }
+        found => found?,
+    };
     Ok(StandbyConnection {
         config: client.starting_at(standby.endpoint()),
         standby,

@@ -211,6 +211,7 @@ pub fn options(
         obeys_resync: false,
         user: standby.user.clone(),
         access: standby.access,
+        is_primary_login: false,
         site: standby.site().map(str::to_owned),
     })
 }

@@ -27,11 +27,11 @@ const HEARD_WITHIN: Duration = Duration::from_secs(2);
 /// Each check opens a new connection, as a command would.
 const ACCESS_EVERY: Duration = Duration::from_secs(3);
 /// A rejected login or a denied request costs the member a line in its log.
-const AFTER_REFUSAL: Duration = Duration::from_secs(30);
+pub(super) const AFTER_REFUSAL: Duration = Duration::from_secs(30);
 const SCOPE_EVERY: Duration = Duration::from_secs(10);
-const ROLE_EVERY: Duration = Duration::from_secs(60);
+pub(super) const ROLE_EVERY: Duration = Duration::from_secs(60);
 /// An operator who has granted the role waits for the warning to disappear.
-const MISSING_ROLE_EVERY: Duration = Duration::from_secs(6);
+pub(super) const MISSING_ROLE_EVERY: Duration = Duration::from_secs(6);
 
 /// Waits for `period`, and then for as long as the standby is promoted.
 pub(crate) async fn pause(facts: &InstanceFacts, period: Duration) {
@@ -291,13 +291,9 @@ impl<'a> Access<'a> {
         self.role_due <= Instant::now()
     }
 
-    fn publish_role(&mut self, error: Option<Message>) {
+    fn publish_standby_role(&mut self, error: Option<Message>) {
         self.role_due = Instant::now() + error.as_ref().map_or(ROLE_EVERY, |_| MISSING_ROLE_EVERY);
-        let risk = match self.side {
-            Side::Primary => Risk::PrimaryRole,
-            Side::Standby => Risk::StandbyRole,
-        };
-        self.facts.checks.send_modify(|checks| checks.set(risk, error));
+        self.facts.checks.send_modify(|checks| checks.set(Risk::StandbyRole, error));
     }
 }
 
@@ -306,9 +302,6 @@ pub(crate) async fn primary_access(
     config: &Config,
     control: &Control,
 ) -> Infallible {
-    // A separate token, so that a rejected password does not stop requests that need no login.
-    let primary =
-        ClusterConfig { session: primary.session.as_user(&primary.user), ..primary.clone() };
     let mut access = Access::new(control.facts(), Side::Primary);
     let mut chain = ChainCheck::new();
     loop {
@@ -317,10 +310,8 @@ pub(crate) async fn primary_access(
         let cluster = current.cluster(Role::PRIMARY, Duration::ZERO);
         // A failover works without a login, unless it is to freeze the primary.
         let needs_login = primary.session.has_user() || config.fences_primary();
-        if needs_login && access.check(&cluster).await && config.fences_primary() {
-            let denial = cluster.root_denial().await;
-            let what = "a failover could not freeze the old primary";
-            access.publish_role(denial.map(|denial| message!["{what}: ", denial.detail()]));
+        if needs_login {
+            access.check(&cluster).await;
         }
         if !access.has_failed {
             Box::pin(chain.run_if_due(&cluster, config, control.facts())).await;
@@ -361,7 +352,7 @@ pub(crate) async fn standby_access(
                 Some(_) => check_may_compact(&mut standby).await.err(),
                 None => None,
             };
-            access.publish_role(error.map(|fatal| fatal.message));
+            access.publish_standby_role(error.map(|fatal| fatal.message));
         }
         let mut renamed = renamed_user(&client);
         if renamed.is_some() && matches!(standby.is_auth_enabled().await, Ok(false)) {

@@ -4,4 +4,5 @@ pub(crate) mod check_application_endpoint;
 mod check_chain;
 pub(crate) mod check_clusters;
 pub(crate) mod check_members;
+pub(crate) mod check_primary;
 pub(crate) mod check_v2_keys;

@@ -10,7 +10,7 @@ use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_replica::promoted_user;
 use etcd_syncer_roles::End;
 use etcd_syncer_source::watch::ArchivedCluster;
-use etcd_syncer_status::Phase;
+use etcd_syncer_status::{FormerPrimary, Phase};
 use tokio::time::{Instant, sleep};
 
 use super::follow_roles::Current;
@@ -40,6 +40,9 @@ impl Instance {
                     let resumed = || survey.archived(survey.end_of(archiver.last_cluster()?));
                     survey.archived(named).or_else(resumed)
                 })
+            } else if facts.checks.borrow().former_primary == Some(FormerPrimary::Frozen) {
+                // The move would count the watch as a client that has stayed behind.
+                None
             } else {
                 let is_presumed = self.context.config.standby.is_none()
                     || started.elapsed() > STANDBY_READ_WITHIN;

@@ -8,7 +8,7 @@ use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_command::console::confirm::confirm;
 use etcd_syncer_command::console::output::{self, output_error};
 use etcd_syncer_command::sites::direction::SiteArgument;
-use etcd_syncer_config::{RunArgs, UncheckedAuth};
+use etcd_syncer_config::{Config, FenceArgs, RunArgs};
 
 use super::progress::printer;
 use super::{Dialogue, learner, rejoin_text, summary};
@@ -32,7 +32,7 @@ pub struct Args {
     #[command(flatten)]
     run: RunArgs,
     #[command(flatten)]
-    unchecked_auth: UncheckedAuth,
+    fence: FenceArgs,
 }
 
 pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
@@ -42,9 +42,10 @@ pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     };
     let mut options = RejoinOptions::new(standby, primary, config.replica.stream.clone(), args.dir);
     options.force = args.force;
-    options.unchecked_auth = args.unchecked_auth;
+    options.unchecked_auth = args.fence.unchecked_auth;
     options.scope = config.replica.scope.prefixes().clone();
     *connections = config.connections();
+    options.config = Some(Box::new(Config { fencing: args.fence.fencing(), ..config.clone() }));
     options.learner = learner::configured(config);
     rejoin(options, &args.dialogue, connections)
 }

@@ -4,9 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::time::Clock;
+use etcd_syncer_command::safety::{CopyPath, Subject, Target};
 use etcd_syncer_command::sites::Surveyor;
-use etcd_syncer_config::{ClusterConfig, UncheckedAuth};
+use etcd_syncer_config::{ClusterConfig, Config, UncheckedAuth};
 use etcd_syncer_model::pipeline::scope::Prefixes;
 use etcd_syncer_roles::Survey;
 
@@ -35,6 +37,8 @@ pub struct RejoinOptions {
     pub clock: Clock,
     /// `None` if the source needs no learner.
     pub learner: Option<Arc<dyn Learner>>,
+    /// The configuration of the stream that the rejoin starts, for the safety checks.
+    pub config: Option<Box<Config>>,
     /// The login for the old primary, while that lacks the user of `standby`.
     pub(super) borrowed_login: Option<Box<BorrowedLogin>>,
 }
@@ -57,6 +61,7 @@ impl RejoinOptions {
             scope: Prefixes::default(),
             clock: Clock::system(),
             learner: None,
+            config: None,
             borrowed_login: None,
         }
     }
@@ -65,6 +70,21 @@ impl RejoinOptions {
     pub(super) async fn survey(&self) -> Survey {
         let old = self.old_primary_config();
         Surveyor::new(Some(&self.primary), old, &self.stream).read().await
+    }
+
+    pub(super) async fn check_safety(&self) -> Result<(), Fatal> {
+        let Some(config) = &self.config else {
+            return Ok(());
+        };
+        // Either cluster may accept only the user that its promotion has created.
+        let new_login = self.as_standby(&self.primary).connect_standby().await?;
+        let old_login = self.old_primary().connect_standby().await?;
+        let subject = Subject {
+            primary: Some(&new_login.config),
+            target: Target::Standby(&old_login.config),
+            ..Subject::of(CopyPath::Rejoin, config)
+        };
+        subject.require().await
     }
 
     /// The old primary, with a login that works before the rejoin.

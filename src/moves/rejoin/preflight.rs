@@ -134,6 +134,7 @@ impl Rejoin {
         options.borrowed_login = BorrowedLogin::find(&options.standby, &options.primary).await;
         options.survey().await.permit_rejoin()?;
         let mut both = options.connect_both().await?;
+        options.check_safety().await?;
         let records = options.read_records(options.survey().await, &mut both).await?;
         Ok(Self {
             options,

@@ -109,7 +109,8 @@ impl Cluster {
         Ok(())
     }
 
-    async fn alarm(
+    /// Returns the alarms that the request has listed or changed.
+    pub async fn alarm(
         &self,
         action: AlarmAction,
         member: MemberId,

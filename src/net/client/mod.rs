@@ -20,6 +20,7 @@
 //! and later propose it to the raft log, and members of 3.4.0 to 3.4.30 crash when they apply it.
 //! [`Cluster::auth_status`] therefore sends it only if all members run 3.5 or later.
 
+mod admission;
 mod auth_errors;
 mod auth_reads;
 pub mod auth_session;

@@ -267,6 +267,8 @@ pub struct Znode {
     pub data: Bytes,
     pub czxid: i64,
     pub mzxid: i64,
+    /// The zxid that has last created or deleted a child.
+    pub pzxid: i64,
     pub ctime: i64,
     pub is_ephemeral: bool,
     pub has_children: bool,
@@ -305,11 +307,12 @@ impl ReadOutcome {
         let owner = body.try_get_i64()?;
         let _data_length = body.try_get_i32()?;
         let children = body.try_get_i32()?;
-        let _pzxid = body.try_get_i64()?;
+        let pzxid = body.try_get_i64()?;
         Ok(Self::Node(Znode {
             data,
             czxid,
             mzxid,
+            pzxid,
             ctime,
             is_ephemeral: owner != 0,
             has_children: children > 0,

@@ -22,7 +22,7 @@ use etcd_syncer_base::etcd::secret::Credentials;
 use etcd_syncer_base::text::{Message, join_failures, message};
 
 use crate::tls::{Target, Tls};
-use codec::{MARSHALLING_ERROR, Read, ReadOutcome, Request, UNIMPLEMENTED};
+use codec::{MARSHALLING_ERROR, NodePart, Read, ReadOutcome, Request, UNIMPLEMENTED};
 
 /// The cluster id used in checkpoints, as ZooKeeper has none: "zk" in ASCII.
 pub const CLUSTER: ClusterId = ClusterId(0x7a6b);
@@ -67,6 +67,17 @@ pub struct ZooKeeperSession {
 }
 
 impl Ensemble {
+    pub fn has_credentials(&self) -> bool {
+        self.login.is_some() || self.tls.as_ref().is_some_and(Tls::has_certificate)
+    }
+
+    /// The same servers, for a client without a login and without a certificate.
+    pub fn without_credentials(&self) -> Result<Self, Fatal> {
+        let tls = self.tls.as_ref().map(Tls::without_certificate).transpose();
+        let tls = tls.map_err(|error| Fatal::new(Cause::Failed, error))?;
+        Ok(Self { tls, login: None, ..self.clone() })
+    }
+
     /// Tries each server once, in random order. The error lists every server's failure.
     pub async fn connect(&self, roots: &[Bytes], zxid: i64) -> Result<ZooKeeperSession, Message> {
         let mut servers: Vec<&Target> = self.servers.iter().collect();
@@ -140,12 +151,17 @@ impl ZooKeeperSession {
             return Ok(Vec::new());
         }
         let is_one_shot = self.watches == Watches::OneShot;
-        let request = |Read { part, path }: &Read| {
-            Request::read(*part, &path::absolute(&self.chroot, path), is_one_shot)
+        // A recursive watch omits the nodes that the session may not read. The watch of their
+        // parent's children still fires.
+        let sets_watch = |read: &Read| is_one_shot || read.part == NodePart::Children;
+        let request = |read: &Read| {
+            Request::read(read.part, &path::absolute(&self.chroot, &read.path), sets_watch(read))
         };
-        let chunks = reads.chunks(if is_one_shot { 1 } else { MULTI_READ_MAX });
+        // A multi-read sets no watches.
+        let runs = reads.chunk_by(|left, right| !sets_watch(left) && !sets_watch(right));
+        let chunks = runs.flat_map(|run| run.chunks(MULTI_READ_MAX));
         let requests = chunks.clone().map(|chunk| match chunk {
-            [read] if is_one_shot => request(read),
+            [read] => request(read),
             _ => Request::multi_read(chunk.iter().map(request)),
         });
         let replies = self.connection.call_all(&requests.collect::<Vec<_>>()).await?;
@@ -153,7 +169,7 @@ impl ZooKeeperSession {
         for (reply, chunk) in replies.into_iter().zip(chunks) {
             self.zxid = self.zxid.max(reply.zxid);
             match chunk {
-                [read] if is_one_shot => outcomes.push(reply.outcome(read.part)?),
+                [read] => outcomes.push(reply.outcome(read.part)?),
                 _ => outcomes.extend(reply.outcomes(chunk)?),
             }
         }

@@ -26,6 +26,12 @@ pub fn child(parent: &[u8], name: &[u8]) -> Bytes {
     [parent, b"/", name].concat().into()
 }
 
+/// `None` for `/` and its children.
+pub fn parent(path: &[u8]) -> Option<&[u8]> {
+    let slash = path.iter().rposition(|byte| *byte == b'/')?;
+    (slash > 0).then(|| &path[..slash])
+}
+
 /// True for the root itself and for each node below it.
 pub fn is_within(root: &[u8], path: &[u8]) -> bool {
     root == b"/" || matches!(path.strip_prefix(root), Some([] | [b'/', ..]))

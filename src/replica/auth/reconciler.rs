@@ -173,7 +173,8 @@ impl AuthReconciler {
         tenancy: Option<Box<Tenancy>>,
         spares_own_names: bool,
     ) -> Self {
-        let expects_own_user = options.site.is_some() && options.user != ROOT;
+        let expects_own_user =
+            (options.site.is_some() || options.is_primary_login) && options.user != ROOT;
         Self { tenancy, expects_own_user, spares_own_names, ..self }
     }
 

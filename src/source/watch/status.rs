@@ -9,7 +9,7 @@ use etcd_syncer_status::{SourceRow, SourceView};
 use tokio::time::Instant;
 
 use super::session::WatchSession;
-use crate::watch::{Interruption, NOT_SHARED, Poll, WatchProgress};
+use crate::watch::{Interruption, NOT_SHARED, Poll, WatchProgress, not_root_warning};
 
 const CONTACT_EVERY: Duration = Duration::from_secs(1);
 const PUBLISH_EVERY: Duration = Duration::from_millis(50);
@@ -122,6 +122,7 @@ impl WatchSession<'_> {
         let row = |label: &str, text: String, warning: Option<Message>| SourceRow {
             label: label.to_owned(),
             is_warning: warning.is_some(),
+            is_limit: true,
             text: warning.unwrap_or_else(|| text.into()),
         };
         let catch_up_max = self.settings.catch_up_max;
@@ -142,11 +143,11 @@ impl WatchSession<'_> {
             if self.context.config.replica.scope.is_shared() {
                 row("users", NOT_SHARED.to_owned(), None)
             } else {
-                row(
-                    "users",
-                    format!("polled every {every}; password hashes are read from snapshots"),
-                    warning(&progress.users),
-                )
+                let text = format!("polled every {every}; password hashes are read from snapshots");
+                let warning = warning(&progress.users);
+                // Outdated passwords are a fault, unlike the permissions that the operator chose.
+                let is_limit = warning == Some(not_root_warning());
+                SourceRow { is_limit, ..row("users", text, warning) }
             },
         ]
     }

@@ -63,6 +63,8 @@ pub(super) struct Mirror {
     /// move to `listed`.
     unlisted: BTreeSet<Bytes>,
     listed: Vec<Bytes>,
+    /// Under a recursive watch, the nodes whose children have changed since the last retry.
+    changed_parents: BTreeSet<Bytes>,
     coverage: Coverage,
     /// The batch in flight. Data sorts before children: see [`Self::apply_outcomes`].
     in_flight: BTreeMap<Read, ReadOrigin>,
@@ -99,6 +101,7 @@ impl Mirror {
             began_at: mark.began_at,
             unlisted: BTreeSet::new(),
             listed: Vec::new(),
+            changed_parents: BTreeSet::new(),
             coverage: Coverage::Partial,
             missing: BTreeSet::new(),
             live,
@@ -127,6 +130,7 @@ impl Mirror {
         self.coverage = Coverage::Partial;
         self.round = ReadQueue::of([]);
         self.identity.connected(zxid);
+        self.identity.expect_children_in(ledger);
         self.compare(ledger);
     }
 
@@ -150,9 +154,12 @@ impl Mirror {
         self.comparison = ReadQueue::of(roots.chain(recorded).chain(skipped));
     }
 
-    /// Rereads the nodes for which no event may arrive: an ACL change produces no event, and a
-    /// missing node has no one-shot watch.
+    /// Rereads the nodes for which no event may arrive: an ACL change produces no event, a missing
+    /// node has no one-shot watch, and a recursive watch omits a new node that is unreadable.
     pub(super) fn retry(&mut self, ledger: &PrimaryState) {
+        for parent in std::mem::take(&mut self.changed_parents) {
+            self.round.push(Read::children(parent));
+        }
         if std::mem::take(&mut self.identity.lost_anchor) {
             self.compare(ledger);
         } else if self.comparison.is_empty() {
@@ -167,7 +174,13 @@ impl Mirror {
 
     pub(super) fn begin_round(&mut self, events: Vec<Read>) {
         for read in events.into_iter().rev() {
-            if self.scope.contains(&read.path) {
+            if !self.scope.contains(&read.path) {
+                continue;
+            }
+            // A list is expensive, and each readable child has its own event.
+            if read.part == NodePart::Children && self.watches == Watches::Recursive {
+                self.changed_parents.insert(read.path);
+            } else {
                 self.round.push(read);
             }
         }
@@ -290,7 +303,8 @@ impl Mirror {
     ) -> Option<(Bytes, Row)> {
         self.observe(&path, Some(&node));
         self.unmark_missing(&path, ledger);
-        if node.has_children || (self.watches == Watches::OneShot && !node.is_ephemeral) {
+        // The list also sets the watch for new children.
+        if !node.is_ephemeral {
             self.queue(origin).push(Read::children(path.clone()));
         }
         let meta = KeyMeta {
@@ -301,6 +315,9 @@ impl Mirror {
             digest: ledger.digest_key().digest(&node.data),
         };
         let recorded = ledger.key(&path);
+        if let Some(recorded) = recorded {
+            self.identity.compare_with_recorded(&path, &node, recorded);
+        }
         let is_intact = !self.damaged.remove(&path);
         match recorded {
             Some(recorded) if is_intact && *recorded == meta => return None,

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::pager::Landmarks;
 use etcd_syncer_base::exit::Halt;
-use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::text::{Message, ToMessage, message};
 use etcd_syncer_config::ZooKeeperSettings;
 use etcd_syncer_model::pipeline::resolve::Rules;
 use etcd_syncer_net::client::{Cluster, Failure};
@@ -51,22 +51,75 @@ impl Session for ReplicationSession<'_> {
     async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop {
         let was_copied = stored_mark(replica).is_copied;
         let context = self.context;
+        let standby = replica.standby().cluster().another_connection();
+        let withheld = match Box::pin(self.settings_without_credentials(&standby)).await {
+            Ok(settings) => settings,
+            Err(stop) => return stop,
+        };
         let copied = CancellationToken::new();
         let publish = |view: &ZooKeeperView| {
-            context.facts().source.send_replace(SourceView::from(view));
+            let mut shown = SourceView::from(view);
+            if withheld.is_some() {
+                explain_withheld_credentials(&mut shown, view);
+            }
+            context.facts().source.send_replace(shown);
             if view.is_copied {
                 copied.cancel();
             }
         };
-        let standby = replica.standby().cluster().another_connection();
+        let settings = withheld.as_ref().unwrap_or(self.settings);
         let leftover_report = log_leftovers(context, &standby, &copied);
         context.control.report(Event::Streams);
         let Err(error) = tokio::select! {
             () = context.stop.cancelled() => return Stop::Cancelled,
-            failed = follow(self.settings, replica, &publish) => failed,
+            failed = follow(settings, replica, &publish) => failed,
             never = leftover_report, if !was_copied => match never {},
         };
         Stop::Halt(Halt::new(error.cause(), &error))
+    }
+}
+
+impl ReplicationSession<'_> {
+    /// The settings to use instead, if anyone can read the standby. Public nodes are then still
+    /// replicated, and ZooKeeper itself keeps the others out.
+    async fn settings_without_credentials(
+        &self,
+        standby: &Cluster,
+    ) -> Result<Option<ZooKeeperSettings>, Stop> {
+        if !self.settings.needs_protected_standby() {
+            return Ok(None);
+        }
+        let admits_anyone = standby.admits_anyone().await.map_err(|failure| {
+            tracing::warn!(%failure, "cannot check whom the standby admits, retrying");
+            Stop::Reconnect
+        })?;
+        if !admits_anyone {
+            return Ok(None);
+        }
+        let ensemble = self.settings.ensemble.without_credentials()?;
+        Ok(Some(ZooKeeperSettings { ensemble, ..self.settings.clone() }))
+    }
+}
+
+/// Adds the remedies for a tree with credentials and a standby that anyone can read.
+pub fn with_protection_hints(why: impl ToMessage) -> Message {
+    message![
+        why,
+        hint = "enable auth in etcd, or require client certificates there, and restart etcd-syncer",
+        hint = "or, if anyone may read the replicated nodes, set --zookeeper-public"
+    ]
+    .with_id("zookeeper-standby-open")
+}
+
+/// Replaces the hints of a denial, which would ask for the login that is already configured.
+fn explain_withheld_credentials(shown: &mut SourceView, view: &ZooKeeperView) {
+    let error = shown.error.as_mut().filter(|_| view.failures > 0);
+    let denial = shown.not_in_sync.as_mut().filter(|_| view.unreadable.count > 0);
+    for why in error.into_iter().chain(denial) {
+        *why = with_protection_hints(message![
+            why.cause(),
+            "; the credentials for ZooKeeper are not used, because anyone can read etcd"
+        ]);
     }
 }
 

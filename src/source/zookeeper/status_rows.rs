@@ -25,12 +25,12 @@ fn rows(view: &ZooKeeperView) -> Vec<SourceRow> {
     ));
     if view.is_compared && view.absent_prefixes.count > 0 && view.not_in_sync().is_none() {
         let text = format!("ZooKeeper has no node for {}", view.absent_prefixes);
-        rows.push(SourceRow::new("prefix", text, true));
+        rows.push(SourceRow::limit("prefix", text));
     }
     if view.outside > 0 {
         let text =
             format!("no longer updated: {} from earlier prefixes", pluralize(view.outside, "key"));
-        rows.push(SourceRow::new("prefix", text, true));
+        rows.push(SourceRow::limit("prefix", text));
     }
     if view.has_applications {
         let text = message![

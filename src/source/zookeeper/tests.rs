@@ -43,9 +43,9 @@ impl Server {
 
     fn fire(&mut self, part: NodePart, path: &str) {
         let read = Read { part, path: Bytes::from(path.to_owned()) };
-        let fires = match self.watches {
-            Watches::Recursive => part == NodePart::Data,
-            Watches::OneShot => self.armed.remove(&read),
+        let fires = match (self.watches, part) {
+            (Watches::Recursive, NodePart::Data) => !self.denied.contains(path),
+            (Watches::Recursive | Watches::OneShot, _) => self.armed.remove(&read),
         };
         self.events.extend(fires.then_some(read));
     }
@@ -60,6 +60,7 @@ impl Server {
         } else if parent.is_empty() || self.nodes.contains_key(parent) {
             let new = Znode {
                 czxid: self.zxid,
+                pzxid: self.zxid,
                 is_ephemeral: path.ends_with(['c', 'd']),
                 ..Znode::default()
             };
@@ -69,6 +70,7 @@ impl Server {
         }
         self.fire(NodePart::Data, path);
         if self.nodes.len() != count {
+            self.nodes.entry(parent.to_owned()).and_modify(|node| node.pzxid = self.zxid);
             self.fire(NodePart::Children, parent);
         }
     }
@@ -196,6 +198,7 @@ fn a_different_tree_deletes_nothing_unless_an_operator_allows_it() {
         (Server::with(&["/r", "/r/c"], 0), "not the node"),
         (Server::with(&["/r", "/r/c"], 99), "not the node"),
         (Server::with(&["/r"], 10), "earlier zxid"),
+        (Server { zxid: 1 << 32, ..Server::with(&["/r"], 10) }, "earlier zxid"),
     ] {
         for returns in [false, true] {
             let mut stream = Stream::of(ours.clone());
@@ -232,6 +235,19 @@ fn keys_below_an_unreadable_node_are_kept() {
     stream.mirror.retry(&stream.ledger);
     stream.settle();
     assert!(stream.is_equal() && stream.mirror.unreadable.is_empty());
+}
+
+#[test]
+fn a_new_unreadable_node_is_found_in_its_parents_list() {
+    for watches in [Watches::Recursive, Watches::OneShot] {
+        let mut stream = Stream::of(Server { watches, ..Server::with(&["/r", "/r/a"], 0) });
+        stream.server.denied.insert("/r/a/b");
+        stream.server.change("/r/a/b", false);
+        stream.settle();
+        stream.mirror.retry(&stream.ledger);
+        stream.settle();
+        assert_eq!(Vec::from_iter(&stream.mirror.unreadable), ["/r/a/b"], "{watches:?}");
+    }
 }
 
 #[test]

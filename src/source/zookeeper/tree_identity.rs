@@ -6,11 +6,15 @@
 //!
 //! One matching anchor identifies the ensemble for a whole session. The other anchors may then be
 //! deleted and created, as happens with container nodes.
+//!
+//! A restored ensemble has the same anchors, and its election raises its zxid. It shows in a node
+//! whose data, or whose list of children, is older than what was replicated.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use etcd_syncer_model::ledger::checkpoint::zookeeper::{Anchor, Mark};
+use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
 use etcd_syncer_net::zookeeper::codec::Znode;
 use etcd_syncer_net::zookeeper::path;
 
@@ -51,8 +55,10 @@ pub(super) struct TreeIdentity {
     /// A mismatch that was found with anchors which a move has lost. Only the return of the missing
     /// nodes can refute it.
     pub(super) inherited: Option<TreeMismatch>,
-    /// This session started below `zxid`.
+    /// This session started below `zxid`, or has found a node that lacks a replicated change.
     is_behind: bool,
+    /// For each parent that this session has yet to read, the czxid of its newest replicated child.
+    newest_children: BTreeMap<Bytes, i64>,
     /// This session is known to be connected to the replicated ensemble.
     is_verified: bool,
     /// An anchor was lost, and a comparison must find a replacement.
@@ -77,6 +83,25 @@ impl TreeIdentity {
         self.is_behind = zxid < self.zxid;
         self.is_verified = self.anchors.is_empty();
         self.candidates.clear();
+    }
+
+    /// Called when a session starts.
+    pub(super) fn expect_children_in(&mut self, ledger: &PrimaryState) {
+        self.newest_children.clear();
+        for (key, meta) in ledger.keys() {
+            if let Some(parent) = path::parent(key) {
+                let newest = self.newest_children.entry(Bytes::copy_from_slice(parent));
+                let newest = newest.or_default();
+                *newest = meta.created.0.max(*newest);
+            }
+        }
+    }
+
+    /// Within one history, the zxids of a node never decrease.
+    pub(super) fn compare_with_recorded(&mut self, path: &Bytes, node: &Znode, recorded: &KeyMeta) {
+        let newest_child = self.newest_children.remove(path);
+        let is_older = node.mzxid < recorded.modified.0 || Some(node.pzxid) < newest_child;
+        self.is_behind |= is_older && node.czxid == recorded.created.0;
     }
 
     /// Records the result of a read. `node` is `None` if the node is missing.

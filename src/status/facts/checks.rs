@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::text::{Message, Side};
 use strum::{EnumIter, IntoStaticStr};
 use tokio::time::Instant;
@@ -90,6 +91,13 @@ impl ClusterChecks {
     }
 }
 
+/// Why an archived cluster does not have the clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FormerPrimary {
+    Frozen,
+    StandbyOf(ClusterId),
+}
+
 /// What the stream's other instances signal through the standby.
 #[derive(Clone, Debug, Default)]
 pub struct Others {
@@ -127,6 +135,8 @@ pub struct Checks {
     pub hook_error: Option<Message>,
     /// Set if the primary is itself a standby.
     pub upstream: Option<Upstream>,
+    /// Checked only by an instance without a standby.
+    pub former_primary: Option<FormerPrimary>,
     pub application_route: Option<Route>,
     pub others: Others,
 }

@@ -28,6 +28,8 @@ pub struct FirstHop {
     /// The cluster that the stream replicates.
     pub primary: ClusterId,
     pub mode: Mode,
+    /// The stream copies all keys, so the cluster has no clients of its own.
+    pub is_whole: bool,
     /// The stream reads keys under the names that the second hop writes.
     reads_copies: bool,
 }
@@ -69,6 +71,7 @@ impl FirstHop {
             stream,
             primary: checkpoint.primary,
             mode,
+            is_whole: theirs.is_whole(),
             reads_copies,
         }))
     }

@@ -13,6 +13,7 @@ use super::in_sync_limits::CONTACT_LOST_AFTER;
 use super::other_writers::why_ownerless;
 use super::source_facts::{SourceFacts, Wording};
 use super::verdict::Finding;
+use crate::facts::checks::FormerPrimary;
 use crate::facts::readings::Readings;
 use crate::page::json_schema::LagPage;
 use crate::page::phase::Phase;
@@ -215,8 +216,25 @@ fn why_upstream_stopped(readings: &Readings) -> Option<Finding> {
 
 fn why_only_archive_fails(readings: &Readings) -> Option<Finding> {
     let archive = readings.only_archive()?;
+    if let Some(former) = readings.checks.former_primary {
+        return Some(without_clients(former));
+    }
     let state = if archive.is_starting { State::Starting } else { State::ArchiveFailing };
     Some(state.because(archive.problem.clone()?))
+}
+
+fn without_clients(former: FormerPrimary) -> Finding {
+    let (state, what) = match former {
+        FormerPrimary::Frozen => (State::Frozen, "frozen by a move".to_owned()),
+        FormerPrimary::StandbyOf(primary) => {
+            (State::ArchiveFailing, format!("the standby of cluster {primary}"))
+        }
+    };
+    let why = message![
+        "the archived cluster is {what}, so this is no backup of the cluster that has the clients",
+        hint = "archive that cluster instead"
+    ];
+    state.because(why.with_id("archive-of-former-primary"))
 }
 
 fn why_keys_differ(readings: &Readings) -> Option<Finding> {

@@ -40,6 +40,9 @@ pub struct SourceRow {
     pub label: String,
     pub text: Message,
     pub is_warning: bool,
+    /// The warning describes a limit of the chosen set-up, so `status` does not fail for it.
+    #[serde(default)]
+    pub is_limit: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,7 +56,11 @@ pub struct SourcePage {
 
 impl SourceRow {
     pub fn new(label: &str, text: impl Into<Message>, is_warning: bool) -> Self {
-        Self { label: label.to_owned(), text: text.into(), is_warning }
+        Self { label: label.to_owned(), text: text.into(), is_warning, is_limit: false }
+    }
+
+    pub fn limit(label: &str, text: impl Into<Message>) -> Self {
+        Self { is_limit: true, ..Self::new(label, text, true) }
     }
 }
 

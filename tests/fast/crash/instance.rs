@@ -85,6 +85,7 @@ fn options(revisions: RevisionMode) -> ReplicaOptions {
         obeys_resync: true,
         user: SYNCER_USER.to_owned(),
         access: StandbyLogin::Password,
+        is_primary_login: false,
     }
 }
 

@@ -13,7 +13,7 @@ use anyhow::{Result, ensure};
 use etcd_client::{Client, GetOptions};
 use serde_json::Value;
 
-pub use nodes::{Kind, Nodes, create, delete, provider, restrict, set};
+pub use nodes::{Kind, Nodes, create, create_private, delete, provider, restrict, set};
 pub use servers::{ZooKeeper, jars, java};
 pub use writers::three_writers;
 

@@ -26,6 +26,12 @@ pub fn create(path: &str, data: &str, kind: Kind) -> Request {
     node.int(1).int(ALL_RIGHTS).bytes(b"world").bytes(b"anyone").int(kind as i32)
 }
 
+/// A persistent node to which only this session's user has access.
+pub fn create_private(path: &str, data: &str) -> Request {
+    let node = Request::new(1).bytes(path.as_bytes()).bytes(data.as_bytes());
+    node.int(1).int(ALL_RIGHTS).bytes(b"auth").bytes(b"").int(Kind::Persistent as i32)
+}
+
 pub fn delete(path: &str) -> Request {
     Request::new(2).bytes(path.as_bytes()).int(ANY_VERSION)
 }

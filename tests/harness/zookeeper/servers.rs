@@ -3,13 +3,14 @@
 use crate::tools;
 use std::fmt::Write as _;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
+use tempfile::TempDir;
 
 use super::super::test_dir::TestDir;
-use super::super::{Process, free_port};
+use super::super::{CaptureBlocking as _, Process, free_port};
 use super::Nodes;
 
 /// The class path for a ZooKeeper version, or for `dubbo`. Installs the jars if necessary.
@@ -24,6 +25,10 @@ pub fn java(class_path: &str) -> Command {
     java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx1g"]);
     java.args(["-cp", class_path]);
     java
+}
+
+fn copy_contents(from: &Path, to: &Path) -> Result<()> {
+    Command::new("cp").arg("-a").args([&from.join("."), to]).capture_blocking()?.assert_success()
 }
 
 pub struct ZooKeeper {
@@ -94,6 +99,30 @@ impl ZooKeeper {
         self.servers[id].kill()?;
         self.servers[id] = self.spawn(id)?;
         Ok(())
+    }
+
+    /// Restarts all servers, and copies their data meanwhile.
+    pub fn back_up(&mut self) -> Result<TempDir> {
+        let backup = tempfile::tempdir()?;
+        let homes = self.directory.path().to_owned();
+        self.while_stopped(|| copy_contents(&homes, backup.path()))?;
+        Ok(backup)
+    }
+
+    /// Restarts all servers with the data of a backup.
+    pub fn restore(&mut self, backup: &TempDir) -> Result<()> {
+        let directory = self.directory.path().to_owned();
+        let homes = Vec::from_iter((0..self.servers.len()).map(|id| self.home(id)));
+        self.while_stopped(|| {
+            homes.iter().try_for_each(fs::remove_dir_all)?;
+            copy_contents(backup.path(), &directory)
+        })
+    }
+
+    fn while_stopped(&mut self, action: impl FnOnce() -> Result<()>) -> Result<()> {
+        self.servers.iter_mut().try_for_each(|server| server.kill().map(drop))?;
+        action()?;
+        (0..self.servers.len()).try_for_each(|id| self.respawn(id))
     }
 
     pub fn connect_string(&self) -> String {

@@ -15,7 +15,7 @@ eventually prints 'restorable until.*recording' sh -c 'etcd-syncer status | tr -
 restores_the_majority
 prints '^etcd_debugging_mvcc_watcher_total 0$' curl -s http://10.0.0.1:2379/metrics
 eventually etcd-syncer attach --yes
-etcd-syncer status --wait
+eventually prints '^in sync +yes' etcd-syncer status
 
 page deploy/runbooks/archive-stale.md
 run_block "# Find the member" until_prints "probably damaged"

@@ -106,5 +106,5 @@ eventually prints '"changed_settings":".*: archive, .*sites.paris.on-open' \
 chown etcd-syncer /etc/etcd-syncer.yaml
 chmod 600 /etc/etcd-syncer.yaml
 read -ra as_etcd < <(as_user etcd)
-"${as_etcd[@]}" etcd-syncer status > unprivileged
+if "${as_etcd[@]}" etcd-syncer status > unprivileged; then exit 1; fi
 grep "^WARNING  *this instance runs with other settings" unprivileged

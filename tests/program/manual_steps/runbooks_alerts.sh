@@ -75,7 +75,7 @@ sed '/10.1.0.1:2379/a\    peer-urls: http://10.1.0.1:2381' /etc/etcd-syncer.yaml
 start_syncer --config faulty.yaml --on-open "move-clients 'berlin"
 run_block "status" until_prints "^WARNING +a promotion"
 at_site paris put /app/a again
-run_block "status" until_prints "^WARNING +ordered writes"
+run_block "status" until_prints "^NOTE +ordered writes"
 stop_syncer
 start_syncer
 at_site paris put /app/b again

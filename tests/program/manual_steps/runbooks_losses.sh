@@ -72,6 +72,8 @@ run_block "status" until_prints "^berlin +undecided +empty"
 add_hook
 run_block "--as-is"
 hook_has_moved berlin paris
+stop_syncer
+start_syncer
 run_block "rejoin"
 replicates paris berlin
 prints later at_site berlin get /app/b

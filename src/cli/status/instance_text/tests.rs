@@ -29,7 +29,7 @@ fn the_brief_status_has_no_indexes_or_events() {
 }
 
 #[test]
-fn wrong_routes_and_lost_data_always_fail_and_other_warnings_only_if_strict() {
+fn every_warning_fails_the_status_and_no_note_does() {
     let route = |leads_to| json!({"url": "", "leads_to": leads_to, "summary": "", "warning": "a"});
     let archive = |field: &str| {
         let mut archive = only_archive();
@@ -38,21 +38,22 @@ fn wrong_routes_and_lost_data_always_fail_and_other_warnings_only_if_strict() {
     };
     let unverified = json!({"link": "standby", "is_verified": false, "is_renewal_faulty": false});
     for (field, value, expected) in [
-        ("failover_risks", json!([]), [false, false]),
-        ("certificates", json!([unverified]), [false, false]),
-        ("application_endpoint", route("wrong_cluster"), [true, true]),
-        ("archive", archive("warning"), [true, true]),
-        ("application_endpoint", route("nowhere"), [false, true]),
-        ("archive", archive("problem"), [false, true]),
-        ("archive", archive("lost_history"), [false, true]),
-        ("failover_risks", json!([{"check": "space", "text": "a"}]), [false, true]),
-        ("changed_settings", json!("a"), [false, true]),
+        ("failover_risks", json!([]), false),
+        ("certificates", json!([unverified]), false),
+        ("application_endpoint", route("wrong_cluster"), true),
+        ("archive", archive("warning"), true),
+        ("application_endpoint", route("nowhere"), true),
+        ("archive", archive("problem"), true),
+        ("archive", archive("lost_history"), true),
+        ("failover_risks", json!([{"check": "space", "text": "a"}]), true),
+        ("changed_settings", json!("a"), true),
+        ("ordered_writes", json!({"fallback": "a", "fallbacks": 1, "proposed": 0}), false),
     ] {
         let mut fields = json!(page("raft", Phase::Streaming, 0));
         fields[field] = value.clone();
         let page: Page = serde_json::from_value(fields).unwrap();
-        let fails = |is_strict| super::super::problem::of(&page, is_strict).is_some();
-        assert_eq!([false, true].map(fails), expected, "{field}: {value}");
+        let fails = super::super::problem::of(&page).is_some();
+        assert_eq!(fails, expected, "{field}: {value}");
     }
 }
 

@@ -7,6 +7,7 @@ mod azure;
 mod costs;
 mod drill;
 mod encryption;
+mod exit_code;
 mod failover;
 mod failover_after_gap;
 mod faults;

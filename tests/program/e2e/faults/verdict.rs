@@ -112,7 +112,7 @@ async fn check_other_views(instance: &Syncer, state: &str, risks: &[&str]) -> Re
     let command = command.args(["status", "--listen-status", &instance.status_address()]);
     let output = command.capture().await?;
     let text = &output.stdout;
-    ensure!(output.is_success() == is_in_sync, "{text}");
+    ensure!(output.is_success() == (is_in_sync && !text.contains("WARNING")), "{text}");
     ensure!(text.matches("WARNING").count() >= risks.count(), "{text}");
     Ok(())
 }

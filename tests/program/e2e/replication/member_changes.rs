@@ -105,10 +105,11 @@ async fn restarted_learner_finds_a_primary_with_all_members_replaced() -> Result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn discovered_endpoints_stay_in_use_after_a_lost_lock() -> Result<()> {
     let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
-    let outdated = ["--primary-endpoints=http://127.0.0.1:1"];
     // Only a learner with two URLs starts a new session when it loses the lock.
-    let [mut active, mut passive] = attach_pair(&primary, &standby, &outdated).await?;
+    let [mut active, mut passive] = attach_pair(&primary, &standby, &[]).await?;
     passive.kill()?;
+    wait_in_sync(&mut active, &primary).await?;
+    active.respawn_with(["--primary-endpoints=http://127.0.0.1:1"])?;
     active.wait_logged("primary-endpoints-outdated").await?;
     wait_in_sync(&mut active, &primary).await?;
 

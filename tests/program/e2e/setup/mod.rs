@@ -4,6 +4,7 @@ mod attach;
 mod chains;
 mod check;
 mod protection;
+mod safety_checks;
 mod scope;
 pub(crate) mod secured;
 mod seed;

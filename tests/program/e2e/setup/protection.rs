@@ -1,14 +1,15 @@
 //! Tests that a standby is never less protected than its primary, and keeps its own users.
 
 use std::convert::Infallible;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, ConnectOptions, GetOptions, Permission, UserAddOptions};
-use etcd_syncer_harness::program::assert_contains_all;
+use etcd_syncer_harness::program::{assert_contains_all, run};
 use etcd_syncer_harness::{
-    Cluster, Login, PATIENCE, Pair, SYNCER, Source, Syncer, SyncerBuilder, Version, as_strs,
-    clusters, command, primary_args, report, seed, wait_in_sync,
+    Cluster, HOST, Login, PATIENCE, Pair, SYNCER, Source, Syncer, SyncerBuilder, Version, as_strs,
+    clusters, command, eventually, primary_args, report, seed, wait_in_sync,
 };
 use serde_json::Value;
 
@@ -224,6 +225,63 @@ async fn watch_halts_when_the_primary_enables_auth_and_hides_its_users() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_watch_copies_no_write_that_follows_the_primarys_auth() -> Result<()> {
+    for has_certificates in [false, true] {
+        let cluster = || match has_certificates {
+            true => Cluster::builder(Version::V3_6).secured(Login::ProductionStandby),
+            false => Cluster::builder(Version::V3_6),
+        };
+        let pair = Pair::builder(cluster(), cluster()).source(Source::Watch);
+        let mut pair = Box::pin(pair.args(["--watch-poll-every=1h"]).start()).await?;
+        pair.wait_in_sync().await?;
+        let mut root = pair.primary.client().await?;
+        // etcd-syncer's certificate keeps its access, so none of its requests fails.
+        root.user_add(HOST, "secret", None).await?;
+        root.user_grant_role(HOST, "root").await?;
+        enable_auth(&mut root).await?;
+        pair.primary.etcdctl(&["--user=root:secret", "put", "secret/key", "value"]).await?;
+        let noticed = async {
+            if !has_certificates {
+                let is_denied = |status: &Value| status["phase"] != "streaming";
+                return pair.syncer.wait_status("the denial", PATIENCE, is_denied).await.map(drop);
+            }
+            eventually("the standby has auth", PATIENCE, async || pair.standby.require_auth().await)
+                .await
+        };
+        if has_certificates {
+            tokio::select! {
+                done = Box::pin(noticed) => done?,
+                Err(leak) = read_as_stranger(&pair.standby) => return Err(leak),
+            }
+        } else {
+            Box::pin(noticed).await?;
+            ensure!(count(&mut pair.standby.client().await?).await? == 0);
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_that_has_run_continues_without_a_way_to_freeze_but_its_status_fails() -> Result<()>
+{
+    let pair = Pair::builder(Version::V3_6, Version::V3_6).source(Source::Raft).key("a", "");
+    let mut pair = Box::pin(pair.start()).await?;
+    pair.wait_in_sync().await?;
+    let address = format!("--listen-status={}", pair.syncer.status_address());
+    let status = async |wait| run(Path::new("/"), &["status", &address, wait], &[]).await;
+    status("--wait").await?.assert_success()?;
+    pair.syncer.respawn_with(["--fence-primary=true"])?;
+    pair.primary.client().await?.put("b", "", None).await?;
+    pair.wait_in_sync().await?;
+    let failed = status("--wait=1s").await?;
+    failed.assert_code(1)?;
+    assert_contains_all(&failed.stdout, &["WARNING", "--primary-endpoints is missing"])?;
+    let mistyped = run(Path::new("/"), &["status", "--wait", "1s"], &[]).await?;
+    mistyped.assert_code(64)?;
+    assert_contains_all(&mistyped.stderr, &["--wait=1s"])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificate_of_an_application_never_gets_role_root() -> Result<()> {
     let secured = |login| Cluster::builder(Version::V3_6).secured(login);
     let (primary, standby) =
@@ -237,7 +295,7 @@ async fn certificate_of_an_application_never_gets_role_root() -> Result<()> {
     let errors = attach_errors(&primary, &standby, &[]).await?;
     assert_contains_all(&errors, &["a certificate that only etcd-syncer uses"])?;
     let mut syncer = start(&primary, Syncer::builder(&primary, &standby)?, Source::Watch).await?;
-    wait_halt(&mut syncer, "login-of-an-application").await?;
+    syncer.wait_failure(1, "login-of-an-application").await?;
     ensure!(count(&mut standby.client().await?).await? == 0);
     Ok(())
 }

@@ -295,6 +295,6 @@ async fn seed_without_the_root_role_suggests_the_watch_source() -> Result<()> {
     }
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("seed.db");
-    let output = seed(&primary, &file, &["--primary-user=plain"]).await?;
+    let output = seed(&primary, &file, &["--primary-user=plain", "--fence-primary=false"]).await?;
     assert_refused(&output, 1, "--source watch")
 }

@@ -59,6 +59,5 @@ async fn the_status_fails_while_the_address_leads_to_the_standby() -> Result<()>
 
     drop(router);
     wait_for_route(&sites, "nowhere").await?;
-    sites.run("status").await?;
-    sites.try_run("status --strict").await?.assert_code(1)
+    sites.try_run("status").await?.assert_code(1)
 }

@@ -113,7 +113,7 @@ async fn remove_keeps_the_last_administrator_after_a_way_back_to_3_4() -> Result
     // paris gets a random password in place of the hash, and then passes it on to berlin.
     for to in [Paris, Berlin] {
         sites.report(&format!("rejoin {to}")).await?;
-        sites.run("status --wait").await?;
+        sites.wait_replicating(to.other()).await?;
         sites.report(&format!("switch --to {to} --force")).await?;
         sites.refusal("remove --yes", "root-locked-out").await?;
     }

@@ -18,7 +18,7 @@ mod replaced_members;
 mod round_trips;
 mod second_accidents;
 mod setup_mistakes;
-mod v2_keys;
+pub(super) mod v2_keys;
 mod wrong_site;
 
 use anyhow::{Context, Result};

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 const WARNING: &str = "V2 KEYS ARE NOT REPLICATED";
 
-async fn v2_request(cluster: &Cluster, method: &str, path: &str) -> Result<()> {
+pub(crate) async fn v2_request(cluster: &Cluster, method: &str, path: &str) -> Result<()> {
     let url = format!("{}/v2/keys/{path}", cluster.endpoints());
     let mut curl = tokio::process::Command::new("curl");
     curl.args(["--silent", "--fail-with-body", "--request", method, &url]);
@@ -30,17 +30,20 @@ fn has_risk(status: &Value) -> bool {
 async fn sites_with_v2_keys(version: Version, source: Source) -> Result<NamedSites> {
     let both = clusters(with_v2_api(version), Version::V3_6).await?;
     let mut sites = NamedSites::configure(both, source, "")?;
-    v2_request(&sites[Paris], "PUT", "service/db/leader?value=node1").await?;
-    let checks = sites.run("attach --to berlin --dry-run").await?;
-    assert_contains_all(&checks, &[WARNING, "\"/service\""])?;
     sites.protect_paris().await?;
+    v2_request(&sites[Paris], "PUT", "service/db/leader?value=node1").await?;
+    // A stream that has run before is not stopped.
+    sites.restart_instance(0)?;
+    sites.wait_replicating(Paris).await?;
     sites.wait_status("the risk", has_risk).await?;
     Ok(sites)
 }
 
 async fn switchover_needs_a_decision(version: Version, source: Source) -> Result<()> {
     let sites = sites_with_v2_keys(version, source).await?;
-    assert_contains_all(&sites.run("status").await?, &[WARNING, "at risk"])?;
+    let status = sites.try_run("status").await?;
+    status.assert_code(1)?;
+    assert_contains_all(&status.stdout, &[WARNING, "\"/service\"", "at risk"])?;
     let checked = sites.run("check").await?;
     assert_contains_all(&checked, &[WARNING, "equal, except for the v2 keys"])?;
     let refusal = sites.refusal("switch --to berlin --yes", "v2-keys").await?;

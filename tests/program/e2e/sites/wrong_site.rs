@@ -215,7 +215,7 @@ async fn a_switchover_refuses_a_standby_without_a_password() -> Result<()> {
     sites.report("switch --to berlin").await?;
     sites[Berlin].client().await?.user_change_password("app", "changed").await?;
     sites.report("rejoin paris").await?;
-    sites.run("status --wait").await?;
+    sites.wait_replicating(Berlin).await?;
     let refusal = sites.refusal("switch --to paris --yes", LOCKED_OUT).await?;
     assert_contains_all(&refusal, &["the password of user \"app\""])?;
     sites.put(Berlin, "still writable").await

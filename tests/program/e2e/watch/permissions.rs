@@ -12,6 +12,8 @@ use super::{
     attach_check, compact, comparisons, endpoints, run_subcommand, run_workload, watching,
 };
 
+const UNFENCED: &str = "--fence-primary=false";
+
 /// Starts clusters in which etcd-syncer's user on the primary has only `permission`.
 async fn limited(version: Version, permission: Permission) -> Result<(Cluster, Cluster)> {
     let primary = Cluster::builder(version).secured(Login::Certificates);
@@ -35,15 +37,15 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
     on(&[Version::V3_6], async |version| {
         let (primary, mut standby) = limited(version, all_keys()).await?;
         tokio::try_join!(
-            seed(&primary, &mut standby, &["--source", "watch"]),
+            seed(&primary, &mut standby, &["--source=watch", UNFENCED]),
             run_workload(&primary, 2)
         )?;
         let login = primary_args(&primary)?;
         let args_with = |more: &'static str| [as_strs(&login), vec![more]].concat();
-        let args = [args_with("--source=watch"), vec!["--fence-primary=false"]].concat();
+        let args = [args_with("--source=watch"), vec![UNFENCED]].concat();
         let (is_ready, check) = attach_check(&standby, &args, ("users", "warning")).await?;
         ensure!(is_ready && check.contains("--primary-user"), "{check}");
-        let mut syncer = watching(&primary, &standby, &[]).await?;
+        let mut syncer = watching(&primary, &standby, &[UNFENCED]).await?;
         assert_aligned(&primary, &standby).await?;
         assert_eq!(syncer.metric("etcd_syncer_source_warnings").await?, 1.0);
         let (succeeded, text) = run_subcommand("switch", &standby, &args_with("--yes")).await?;
@@ -77,7 +79,7 @@ async fn attach_refuses_a_login_that_could_not_freeze_the_primary() -> Result<()
     let args = [&as_strs(&login)[..], &["--source=watch"]].concat();
     let (is_ready, check) = attach_check(&standby, &args, ("failover", "error")).await?;
     ensure!(!is_ready && check.contains("role root"), "{check}");
-    for option in ["--fence-primary=false", "--include-prefix=work/"] {
+    for option in [UNFENCED, "--include-prefix=work/"] {
         let args = [&args[..], &[option]].concat();
         let (is_ready, text) = run_subcommand("attach", &standby, &args).await?;
         ensure!(is_ready, "{text}");
@@ -88,7 +90,7 @@ async fn attach_refuses_a_login_that_could_not_freeze_the_primary() -> Result<()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switch_and_promote_report_users_that_a_reader_cannot_replicate() -> Result<()> {
     let (primary, standby) = limited(Version::V3_6, all_keys()).await?;
-    let _syncer = watching(&primary, &standby, &[]).await?;
+    let _syncer = watching(&primary, &standby, &[UNFENCED]).await?;
     standby.client().await?.user_add("app", "-", None).await?;
     let security = primary.security().context("the primary is not secured")?;
     let root = security.issue("root")?;

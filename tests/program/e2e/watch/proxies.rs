@@ -28,7 +28,11 @@ async fn restore_behind_a_proxy_is_distinguished_from_a_lagging_member() -> Resu
     let backup = tempfile::NamedTempFile::new()?;
     primary.save(0, backup.path()).await?;
     let proxy = GrpcProxy::start(&primary, &[]).await?;
-    let mut syncer = through(&proxy, (&primary, &standby), &["--watch-poll-every=100ms"])?;
+    let mut syncer = through(
+        &proxy,
+        (&primary, &standby),
+        &["--watch-poll-every=100ms", "--fence-primary=true"],
+    )?;
     wait_in_sync(&mut syncer, &primary).await?;
     let leader = primary.leader().await?;
     let mut client = primary.client_of(leader).await?;
@@ -155,7 +159,7 @@ async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
     tenant.put("a", "", None).await?;
     all.put("foreign/secret", "", None).await?;
     let mut syncer = through(&proxy, (&primary, &standby), &["--watch-catch-up-max=1"])?;
-    wait_halted(&mut syncer, "namespace-would-be-frozen").await?;
+    syncer.wait_failure(1, "cannot-freeze-primary").await?;
     syncer.add_arg("--fence-primary=false");
     syncer.respawn()?;
     syncer.wait_logged("namespace-detected").await?;
@@ -175,6 +179,8 @@ async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
         if is_gap {
             tenant.delete("a", None).await?;
         }
+        syncer.respawn_with([&endpoints])?;
+        wait_halted(&mut syncer, "namespace-would-be-frozen").await?;
         syncer.respawn_with([&endpoints, "--fence-primary=false"])?;
         assert_eq!(comparisons(&mut syncer, &primary).await?, 0);
         assert_eq!(standby_keys(&standby).await?, ["b"]);

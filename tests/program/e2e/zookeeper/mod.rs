@@ -5,6 +5,7 @@
 
 mod copy;
 mod deletion_guard;
+mod ensemble;
 mod moves;
 mod owners;
 mod servers;
