@@ -65,6 +65,9 @@ pub(super) struct Mirror {
     listed: Vec<Bytes>,
     /// Under a recursive watch, the nodes whose children have changed since the last retry.
     changed_parents: BTreeSet<Bytes>,
+    /// Under a recursive watch, the childless nodes of a comparison. Their lists only set a watch,
+    /// so the comparison does not wait for them.
+    unwatched_leaves: Vec<Bytes>,
     coverage: Coverage,
     /// The batch in flight. Data sorts before children: see [`Self::apply_outcomes`].
     in_flight: BTreeMap<Read, ReadOrigin>,
@@ -102,6 +105,7 @@ impl Mirror {
             unlisted: BTreeSet::new(),
             listed: Vec::new(),
             changed_parents: BTreeSet::new(),
+            unwatched_leaves: Vec::new(),
             coverage: Coverage::Partial,
             missing: BTreeSet::new(),
             live,
@@ -140,6 +144,7 @@ impl Mirror {
         let mut recorded = Vec::new();
         self.unlisted = BTreeSet::new();
         self.listed = Vec::new();
+        self.unwatched_leaves = Vec::new();
         for (key, meta) in ledger.keys() {
             if !self.scope.contains(key) || self.missing.contains(key) {
                 continue;
@@ -165,6 +170,9 @@ impl Mirror {
         } else if self.comparison.is_empty() {
             let unreadable = self.unreadable.iter().cloned();
             self.comparison = ReadQueue::of(unreadable.chain(self.absent_roots(ledger)));
+            for leaf in std::mem::take(&mut self.unwatched_leaves) {
+                self.comparison.push(Read::children(leaf));
+            }
         }
     }
 
@@ -304,8 +312,13 @@ impl Mirror {
         self.observe(&path, Some(&node));
         self.unmark_missing(&path, ledger);
         // The list also sets the watch for new children.
-        if !node.is_ephemeral {
-            self.queue(origin).push(Read::children(path.clone()));
+        let can_wait = self.watches == Watches::Recursive
+            && origin == ReadOrigin::Comparison
+            && !node.has_children;
+        match (node.is_ephemeral, can_wait) {
+            (true, _) => {}
+            (false, true) => self.unwatched_leaves.push(path.clone()),
+            (false, false) => self.queue(origin).push(Read::children(path.clone())),
         }
         let meta = KeyMeta {
             created: Revision(node.czxid),

@@ -21,9 +21,8 @@ async fn split_batch_is_marked_as_copied_only_with_its_last_part() -> Result<()>
     let mut nodes = zookeeper.client().await?;
     let data = "x".repeat(20_000);
     nodes.add(&["/dubbo"]).await?;
-    // Ephemeral nodes have no children to list, so their batch ends the copy.
     nodes
-        .send((0..6).map(|number| create(&format!("/dubbo/{number}"), &data, Kind::Ephemeral)))
+        .send((0..6).map(|number| create(&format!("/dubbo/{number}"), &data, Kind::Persistent)))
         .await?;
     let mut syncer = stream(&zookeeper.connect_string(), &etcd)?.spawn()?;
     wait_in_sync(&mut syncer).await?;
