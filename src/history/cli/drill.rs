@@ -16,8 +16,9 @@ use etcd_syncer_net::client::log_if_slow;
 use super::options::{ReaderArgs, warn_of_inexact_users};
 use super::progress::with_progress;
 use super::restore::candidates::refuse_if_several;
+use super::restore::describe;
+use crate::Rehearsed;
 use crate::rehearse::start_and_compare;
-use crate::{Rehearsed, Restored};
 
 /// Fails unless the archive is current and intact, and etcd serves its latest state.
 pub async fn rehearse(
@@ -70,18 +71,11 @@ fn check_is_current(reader: &Reader, age_max: Duration) -> Result<(), Fatal> {
 }
 
 pub fn print(rehearsed: &Rehearsed, out: &mut impl Write) -> io::Result<()> {
-    let Restored { at, keys, leases, users, .. } = &rehearsed.restored;
     writeln!(
         out,
-        "The archive is intact. etcd {} started from its latest state, and served the recorded {}, \
-         {} and {} of cluster {} at revision {}, as of {}.",
+        "The archive is intact. etcd {} started from its latest state, and served the recorded {}.",
         rehearsed.etcd_version.escaped(),
-        pluralize(keys, "key"),
-        pluralize(leases, "lease"),
-        pluralize(users, "user"),
-        at.timeline.cluster,
-        at.revision,
-        at.time,
+        describe(&rehearsed.restored),
     )?;
-    warn_of_inexact_users(at, out)
+    warn_of_inexact_users(&rehearsed.restored.at, out)
 }

@@ -144,19 +144,22 @@ pub fn main(
     Ok(Exit::Ok)
 }
 
-fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
-    let Restored { at, keys, leases, users, .. } = &report.restored;
-    writeln!(
-        out,
-        "{}: {}, {} and {} of cluster {} at revision {}, as of {}",
-        report.file.display(),
+/// What a restored state contains, and where it is in the cluster's history.
+pub(super) fn describe(Restored { at, keys, leases, users, .. }: &Restored) -> String {
+    format!(
+        "{}, {} and {} of cluster {} at revision {}, as of {}",
         pluralize(keys, "key"),
         pluralize(leases, "lease"),
         pluralize(users, "user"),
         at.timeline.cluster,
         at.revision,
         at.time,
-    )?;
+    )
+}
+
+fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
+    let at = &report.restored.at;
+    writeln!(out, "{}: {}", report.file.display(), describe(&report.restored))?;
     if report.is_latest {
         warn_if_old(at.time, out)?;
     }
